@@ -60,7 +60,10 @@ fn watchdog(name: &'static str) -> mpsc::Sender<u64> {
             std::thread::sleep(Duration::from_millis(200));
             loop {
                 match seeds.try_recv() {
-                    Ok(next) => (seed, since) = (next, Instant::now()),
+                    Ok(next) => {
+                        seed = next;
+                        since = Instant::now();
+                    }
                     Err(TryRecvError::Empty) => break,
                     Err(TryRecvError::Disconnected) => return,
                 }

@@ -115,7 +115,8 @@ mod tests {
         edges[0].1 = &["wal"];
         assert!(edges_match(&graph(&edges))[0].contains("api uses wal"));
         let wal = edges.iter().position(|(name, _)| *name == "wal").expect("wal is in the list");
-        (edges[0].1, edges[wal].1) = (&[], &["platform"]);
+        edges[0].1 = &[];
+        edges[wal].1 = &["platform"];
         assert!(edges_match(&graph(&edges))[0].contains("wal does not use raftpb"));
     }
 }

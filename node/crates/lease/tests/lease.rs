@@ -374,9 +374,9 @@ fn the_lessor_matches_a_naive_model() {
                     if rng.below(6) == 0 {
                         primary = !primary;
                         if primary {
-                            f.lessor.promote(2, seconds(1), now)
+                            f.lessor.promote(2, seconds(1), now);
                         } else {
-                            f.lessor.demote(2)
+                            f.lessor.demote(2);
                         }
                         for lease in model.values_mut() {
                             lease.end = primary.then(|| now + seconds(1 + lease.ttl as u64));

@@ -689,7 +689,8 @@ fn concurrent_readers_never_see_part_of_a_transaction() {
             let from = rng.below(KEYS as u64) as usize;
             let to = (from + 1 + rng.below(KEYS as u64 - 1) as usize) % KEYS;
             let moved = units[from].min(rng.below(4));
-            (units[from], units[to]) = (units[from] - moved, units[to] + moved);
+            units[from] -= moved;
+            units[to] += moved;
             let mut txn = store.mvcc_writer.txn(&mut store.writer);
             txn.put(key(from), value(units[from]), 0).unwrap();
             txn.put(key(to), value(units[to]), 0).unwrap();

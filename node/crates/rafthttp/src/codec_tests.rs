@@ -200,7 +200,8 @@ fn random_appends(random: &mut Random) -> Vec<Message> {
         let commit = random.below(50);
         messages.push(append(term, last_term, last, entries.clone(), commit));
         if let Some(newest) = entries.last() {
-            (last, last_term) = (newest.index, term);
+            last = newest.index;
+            last_term = term;
         }
     }
     messages

@@ -60,7 +60,8 @@ impl Metadata {
                 self.require_leader = Some(value == b"true")
             }
             b"token" if !self.has_token_field => {
-                (self.token, self.has_token_field) = (header(), true);
+                self.token = header();
+                self.has_token_field = true;
             }
             b"authorization" if self.token.is_none() => self.token = header(),
             b"grpcgateway-accept" => self.is_forwarded = true,

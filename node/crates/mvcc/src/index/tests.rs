@@ -118,7 +118,10 @@ fn compare(
         let mut from = key_of(rng.next());
         let mut end = Some(key_of(rng.next()));
         match rng.below(4) {
-            0 => (from, end) = (Vec::new(), None),
+            0 => {
+                from = Vec::new();
+                end = None;
+            }
             1 => end = None,
             _ => {}
         }

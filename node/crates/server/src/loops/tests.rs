@@ -463,7 +463,8 @@ fn entries(count: u64, value_bytes: usize) -> Vec<Entry> {
 #[test]
 fn the_entries_of_earlier_processes_count_for_a_snapshot() {
     let mut recovered = parts().bootstrapped.recovered;
-    (recovered.entries, recovered.applied) = (entries(5, 10_000), 3);
+    recovered.entries = entries(5, 10_000);
+    recovered.applied = 3;
     // The applier counts the other two.
     let bytes = 3 * recovered.entries[0].data.len() as u64;
     assert_eq!(crate::loops::snapshots::applied_bytes(&recovered), bytes);

@@ -57,10 +57,10 @@ fn compare(port: Port, step: usize) {
         for _ in 0..SEQUENCE_LENGTH {
             let position = sequence.position();
             if rng.one_in(2) {
-                sequence.send(&cases::generated(rng, first_stream(position)))
+                sequence.send(&cases::generated(rng, first_stream(position)));
             } else {
-                sequence.send(fuzz::pick(rng, &tables[position]))
-            };
+                sequence.send(fuzz::pick(rng, &tables[position]));
+            }
         }
         sequence.assert_no_differences();
     }

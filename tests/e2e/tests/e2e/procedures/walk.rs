@@ -93,7 +93,8 @@ fn step(world: &mut World, choices: &mut Choices) -> bool {
             assert!(world.request_learner(via, url).is_err());
         }
         (12 | 13, _) => {
-            (choices.log_of_3_5, choices.records_of_3_5_16) = (choices.minor == 5, false);
+            choices.log_of_3_5 = choices.minor == 5;
+            choices.records_of_3_5_16 = false;
             let runs: Vec<Run> = (0..=choices.below(3)).map(|_| choices.run()).collect();
             let kept = choices.below(4);
             let token = choices.one_of(&["etcd-cluster", "new"]);
@@ -115,7 +116,8 @@ fn step(world: &mut World, choices: &mut Choices) -> bool {
             world.force(run);
         }
         (15, _) if choices.minor == 7 => {
-            (choices.minor, choices.records_of_3_5_16) = (6, false);
+            choices.minor = 6;
+            choices.records_of_3_5_16 = false;
             let run = choices.flags(Program::Etcd3_6);
             eprintln!("downgrade with {any}: {run:?}");
             world.downgrade(any, run);
