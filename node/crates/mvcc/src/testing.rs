@@ -1,4 +1,4 @@
-//! Helpers for this crate's tests: a store in memory, and a random number generator with a seed.
+//! A store in memory for this crate's tests.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -9,28 +9,6 @@ use backend::{Backend, Bucket, Committer, Options, Writer};
 use testplatform::MemDisk;
 
 use crate::{CompactStep, KeyValueHash, Mvcc, MvccWriter, RecordKey, Restored, Revision};
-
-/// A random number generator (SplitMix64).
-pub(crate) struct Rng(u64);
-
-impl Rng {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    /// Returns a number below `bound`.
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-}
 
 /// A store on a disk in memory. Tests commit it explicitly.
 pub(crate) struct Fixture {

@@ -6,8 +6,9 @@ use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use prost::Message;
+use testkit::Rng;
 
-use crate::testing::{Fixture, Rng};
+use crate::testing::Fixture;
 use crate::*;
 
 type Pairs = BTreeMap<Bytes, KeyValue>;
@@ -193,7 +194,7 @@ impl Run {
                 (
                     self.rng.below(10),
                     self.request(),
-                    Bytes::from(format!("v{}", self.rng.next() % 1000)),
+                    Bytes::from(format!("v{}", self.rng.next_u64() % 1000)),
                     self.rng.below(3) as i64,
                 )
             })
@@ -366,7 +367,7 @@ impl Run {
         if crash {
             // Commit first: a crash must not lose anything that was committed.
             self.store.commit();
-            let mut rng = platform::SeededRng::new(self.rng.next());
+            let mut rng = platform::SeededRng::new(self.rng.next_u64());
             self.store.disk.crash(&mut rng);
         }
         self.store = self.store.reopen();

@@ -3,6 +3,7 @@
 
 use super::*;
 use raftpb::MessageType as Type;
+use testkit::Rng;
 
 const LIMIT: usize = 1 << 20;
 const LOCAL: MemberId = MemberId(0xb);
@@ -163,22 +164,9 @@ fn unknown_types_and_broken_messages_are_errors() {
     assert!(matches!(refused, Err(Error::Unreadable { .. })));
 }
 
-/// SplitMix64.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % limit
-    }
-}
-
 /// The appends of a leader: most continue the previous one, some go back, have a new term, or
 /// follow a heartbeat.
-fn random_appends(random: &mut Random) -> Vec<Message> {
+fn random_appends(random: &mut Rng) -> Vec<Message> {
     let mut term = 1 + random.below(3);
     let mut last = random.below(20);
     let mut last_term = 0;
@@ -210,7 +198,7 @@ fn random_appends(random: &mut Random) -> Vec<Message> {
 #[test]
 fn random_streams_are_decoded_from_pieces_of_any_size() {
     for seed in testplatform::seeds(0..500) {
-        let mut random = Random(seed);
+        let mut random = Rng::new(seed);
         let messages = random_appends(&mut random);
         for kind in [StreamKind::MsgApp, StreamKind::Message] {
             let mut encoder = Encoder::new(kind);
@@ -226,7 +214,7 @@ fn random_streams_are_decoded_from_pieces_of_any_size() {
 #[test]
 fn random_bytes_never_cause_a_panic() {
     for seed in testplatform::seeds(0..2000) {
-        let mut random = Random(seed);
+        let mut random = Rng::new(seed);
         // Small numbers, so that lengths are often valid.
         let bytes: Vec<u8> = (0..random.below(400))
             .map(|_| random.below(if seed % 2 == 0 { 4 } else { 256 }) as u8)
@@ -242,7 +230,7 @@ fn random_bytes_never_cause_a_panic() {
 #[test]
 fn damaged_streams_never_cause_a_panic() {
     for seed in testplatform::seeds(0..500) {
-        let mut random = Random(seed);
+        let mut random = Rng::new(seed);
         let mut encoder = Encoder::new(StreamKind::MsgApp);
         let mut bytes: Vec<u8> = random_appends(&mut random)
             .iter()

@@ -1,6 +1,7 @@
 //! Examples, and comparisons with a clock that is read every minute and with `cronexpr`.
 
 use jiff::SignedDuration;
+use testkit::Rng;
 
 use super::*;
 
@@ -60,23 +61,11 @@ fn an_error_is_one_line_that_names_the_field() {
     }
 }
 
-/// SplitMix64.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ (mixed >> 31)) % limit as u64) as usize
-    }
-}
-
 /// The text of a field, and its meaning.
 type Field = (String, Box<dyn Fn(DateTime) -> bool>);
 
 /// A field that often matches `near`.
-fn field(random: &mut Random, at: usize, near: DateTime) -> Field {
+fn field(random: &mut Rng, at: usize, near: DateTime) -> Field {
     let (low, high, read): (i8, i8, fn(DateTime) -> i8) = match at {
         0 => (0, 59, DateTime::minute),
         1 => (0, 23, DateTime::hour),
@@ -85,15 +74,15 @@ fn field(random: &mut Random, at: usize, near: DateTime) -> Field {
         _ => (0, 6, |time| time.weekday().to_sunday_zero_offset()),
     };
     let value = read(near);
-    let other = low + random.below((high - low + 1) as usize) as i8;
+    let other = low + random.index((high - low + 1) as usize) as i8;
     let from = value.min(other);
     let to = value.max(other);
-    let step = 1 + random.below(5) as i8;
+    let step = 1 + random.index(5) as i8;
     let week = (near.day() - 1) / 7 + 1;
     let of = |text: String, has: Box<dyn Fn(i8, DateTime) -> bool>| -> Field {
         (text, Box::new(move |time| has(read(time), time)))
     };
-    match (random.below(if at < 2 { 6 } else { 12 }), at) {
+    match (random.index(if at < 2 { 6 } else { 12 }), at) {
         (0 | 1, _) => of(format!("{value}"), Box::new(move |x, _| x == value)),
         (2, _) => of(format!("{from},{to}"), Box::new(move |x, _| x == from || x == to)),
         (3, _) => of(format!("*/{step}"), Box::new(move |x, _| (x - low) % step == 0)),
@@ -130,23 +119,23 @@ fn the_times_are_those_of_a_clock_that_is_read_every_minute() {
     let first = number("QUORATE_SEED_FIRST", 1);
     let mut due_at_jumps = 0;
     for seed in first..first + number("QUORATE_SEEDS", 2) {
-        let random = &mut Random(seed);
+        let random = &mut Rng::new(seed);
         for name in jiff::tz::db().available() {
             let zone = TimeZone::get(name.as_str()).unwrap();
-            let year = jiff::civil::date(1980 + random.below(70) as i16, 12, 31);
+            let year = jiff::civil::date(1980 + random.index(70) as i16, 12, 31);
             let year = Offset::UTC.to_timestamp(year.into()).unwrap();
-            let jump = zone.following(year).nth(random.below(2));
-            let center = jump.filter(|_| random.below(5) > 0).map_or(year, |jump| jump.timestamp());
+            let jump = zone.following(year).nth(random.index(2));
+            let center = jump.filter(|_| random.index(5) > 0).map_or(year, |jump| jump.timestamp());
             let center = center.round(jiff::Unit::Minute).unwrap();
-            let start = center - MINUTE * random.below(600) as i32;
+            let start = center - MINUTE * random.index(600) as i32;
             // By the clock before the change, so it may be skipped.
-            let near = center + MINUTE * (random.below(180) as i32 - 75);
+            let near = center + MINUTE * (random.index(180) as i32 - 75);
             let near = zone.to_offset(center - MINUTE).to_datetime(near);
             let fields = [0, 1, 2, 3, 4].map(|at| field(random, at, near));
             let expression = fields.each_ref().map(|field| field.0.as_str()).join(" ");
             let cron = Cron::parse(&expression, Some(name.as_str())).unwrap();
 
-            let mut after = start + SignedDuration::from_millis(random.below(2) as i64 * 59_999);
+            let mut after = start + SignedDuration::from_millis(random.index(2) as i64 * 59_999);
             let mut found = cron.next(after);
             let mut shown = zone.to_datetime(start);
             for now in (1..=900).map(|minutes| start + MINUTE * minutes) {
@@ -182,12 +171,12 @@ fn the_times_are_those_of_cronexpr_except_for_the_end_of_december() {
         &["*", "7", "0-7/2", "mon-fri", "5L", "SUN#2", "*/3", "6/1"],
         &["UTC", "asia/kathmandu", "+0530", "-03", "EST5", "Etc/GMT+12"],
     ];
-    let random = &mut Random(1);
+    let random = &mut Rng::new(1);
     let mut compared = 0;
     for _ in 0..1000 {
-        let [fields @ .., zone] = choices.map(|texts| texts[random.below(texts.len())]);
+        let [fields @ .., zone] = choices.map(|texts| texts[random.index(texts.len())]);
         let expression = fields.join("  ");
-        let after = Timestamp::from_second(1_800_000_000 + random.below(1 << 28) as i64).unwrap();
+        let after = Timestamp::from_second(1_800_000_000 + random.index(1 << 28) as i64).unwrap();
         let old = cronexpr::parse_crontab(&format!("{} {zone}", expression.to_uppercase()));
         let Ok(old) = old.unwrap().find_next(after) else {
             continue;

@@ -1,10 +1,11 @@
 use std::path::Path;
 
 use platform::{Disk as _, OpenMode};
+use testkit::Rng;
 
 use super::*;
 use crate::store::FINISHED_COMPACT;
-use crate::testing::{Fixture, Rng};
+use crate::testing::Fixture;
 use crate::{Arriving, IndexPart, RecordKey};
 
 const LINEAGE: u64 = 7;
@@ -239,7 +240,7 @@ fn a_damaged_cache_is_refused_and_a_forged_one_causes_no_panic() {
         let mut forged = Vec::new();
         let mut sum = 0;
         let at = rng.below(block.len() as u64) as usize;
-        block[at] = rng.next() as u8;
+        block[at] = rng.next_u64() as u8;
         for block in [header, &block, &[]] {
             write_block(&mut forged, &mut sum, block).unwrap();
         }

@@ -178,8 +178,9 @@ fn start(ends: &[u16], place: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use testkit::Rng;
+
     use super::*;
-    use crate::testing::Rng;
 
     #[test]
     fn a_list_matches_a_sorted_vector_with_short_and_long_keys() {
@@ -192,7 +193,7 @@ mod tests {
                 0 => [9_000, PACKED_BYTES_MAX, 70_000][rng.below(3) as usize],
                 _ => rng.below(50) as usize,
             };
-            let key = vec![rng.next() as u8; len];
+            let key = vec![rng.next_u64() as u8; len];
             assert_eq!(list.find(&key), model.binary_search(&key));
             let place = rng.below(model.len() as u64 + 1) as usize;
             match (rng.below(20), list.find(&key)) {

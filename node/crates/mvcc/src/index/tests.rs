@@ -1,7 +1,8 @@
 use std::collections::BTreeMap;
 
+use testkit::Rng;
+
 use super::*;
-use crate::testing::Rng;
 
 /// The naive model: the whole history of every key.
 #[derive(Default)]
@@ -103,7 +104,7 @@ fn compare(
 ) {
     for _ in 0..4 {
         let at = compacted + rng.below((current - compacted + 2) as u64) as i64;
-        let key = key_of(rng.next());
+        let key = key_of(rng.next_u64());
         let located = index.get(&key, at);
         let expected = model.locate(&key, at);
         assert_eq!(located.map(|located| located.modified), expected.map(|expected| expected.0));
@@ -115,8 +116,8 @@ fn compare(
         {
             assert!(located.origin.is_some(), "the origin must be known at the current revision");
         }
-        let mut from = key_of(rng.next());
-        let mut end = Some(key_of(rng.next()));
+        let mut from = key_of(rng.next_u64());
+        let mut end = Some(key_of(rng.next_u64()));
         match rng.below(4) {
             0 => {
                 from = Vec::new();
@@ -158,7 +159,7 @@ fn run(seed: u64, rounds: u64, key_space: u64) {
         current += 1;
         let delete = rng.below(100) < if round / 500 % 2 == 0 { 25 } else { 60 };
         for sub in 0..=rng.below(3) as i64 {
-            let key = key_of(rng.next());
+            let key = key_of(rng.next_u64());
             let revision = Revision::new(current, sub);
             let leased = rng.below(3) == 0;
             if delete {

@@ -208,8 +208,9 @@ impl<V> Node<V> {
 mod tests {
     use std::collections::BTreeMap;
 
+    use testkit::Rng;
+
     use super::*;
-    use crate::testing::Rng;
 
     fn check(link: &Link<u64>) -> u8 {
         let Some(node) = link else { return 0 };

@@ -10,12 +10,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use api::etcdserverpb as pb;
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
+use testkit::Rng;
 
 use super::event::NO_WATCH_ID;
 use super::group::Watched;
 use super::sync::Round;
 use super::*;
-use crate::testing::{Fixture, Rng};
+use crate::testing::Fixture;
 
 fn request(key: &str, range_end: &str, start_revision: i64) -> pb::WatchCreateRequest {
     pb::WatchCreateRequest {

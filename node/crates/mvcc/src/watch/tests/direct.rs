@@ -179,7 +179,7 @@ fn write(store: &mut Fixture, rng: &mut Rng) {
         } else {
             let len = [0, 5, 120, 20_000][rng.below(4) as usize];
             let lease = rng.below(3) as i64 - 1;
-            let value = vec![rng.next() as u8; len];
+            let value = vec![rng.next_u64() as u8; len];
             txn.put(key.into(), value.into(), lease).unwrap();
         }
     }
