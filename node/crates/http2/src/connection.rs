@@ -27,7 +27,7 @@ use crate::frame::{U31_MAX, WINDOW_BYTES_DEFAULT, kind, setting};
 use crate::hpack::Decoder;
 use crate::output::Output;
 use crate::ping::{Answers, Due, Strikes, Timer};
-use crate::receive::Reader;
+use crate::reader::Reader;
 use crate::streams::{ReceiveWindow, Response, Streams};
 use crate::{Close, Code, Config, Event, Limit, Stream};
 

@@ -35,8 +35,8 @@
 //! # Modules
 //!
 //! `connection` has the states of the connection, and `streams` those of a stream, each with a
-//! diagram. `receive` and `request` handle the input, and `send` the responses. They use `output`,
-//! `ping`, `frame` and the header compression in `hpack`, `huffman` and `block`.
+//! diagram. `receive` and `request` handle the input, and `send` the responses. They use `reader`,
+//! `output`, `ping`, `frame` and the header compression in `hpack`, `huffman` and `block`.
 
 #![forbid(unsafe_code)]
 
@@ -47,6 +47,7 @@ mod hpack;
 mod huffman;
 mod output;
 mod ping;
+mod reader;
 mod receive;
 mod request;
 mod send;

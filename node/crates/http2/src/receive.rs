@@ -20,13 +20,11 @@
 use std::time::Duration;
 
 use crate::connection::{GOAWAY_PING, Phase};
-use crate::frame::{
-    HEADER_BYTES, Header, PAYLOAD_BYTES_MAX, PREFACE, U31_MAX, flag, kind, number, setting,
-};
+use crate::frame::{HEADER_BYTES, Header, PREFACE, U31_MAX, flag, kind, number, setting};
 use crate::hpack::TABLE_BYTES;
-use crate::request::Continued;
+use crate::reader::{Body, Outcome, violation};
 use crate::send::OUTPUT_DATA_BYTES_MAX;
-use crate::{Close, Code, Connection, Event, Limit, Stream};
+use crate::{Close, Code, Connection, Event, Limit};
 
 /// With this much unsent output, input waits ([`Limit::UnsentOutput`]). Data alone does not reach
 /// it, so a client that reads slowly can still cancel calls and open windows.
@@ -38,32 +36,6 @@ pub(crate) const WORK_MAX: usize = 512 * 1024;
 
 /// What each frame counts in addition to its bytes.
 pub(crate) const FRAME_WORK: usize = 64;
-
-/// The result of one frame.
-pub(crate) type Outcome = Result<Option<Event<'static>>, Close>;
-
-/// The position in the input.
-#[derive(Debug, Default)]
-pub(crate) struct Reader {
-    preface_bytes: usize,
-    has_settings: bool,
-    /// The start of a frame that cannot be handled yet.
-    partial: Vec<u8>,
-    /// The data that follows, and then the bytes that are discarded.
-    pub(crate) body: Option<Body>,
-    pub(crate) skipped_bytes: usize,
-    pub(crate) continued: Option<Continued>,
-    /// Since `receive` last returned `None`.
-    pub(crate) work: usize,
-}
-
-/// The rest of the data of a DATA frame.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Body {
-    pub(crate) stream: Stream,
-    pub(crate) bytes: usize,
-    pub(crate) end: bool,
-}
 
 impl Connection {
     /// Consumes `input` up to the next event. Incomplete frames are consumed too, so one read buffer
@@ -312,68 +284,8 @@ impl Connection {
     }
 }
 
-impl Reader {
-    /// Checks what a header alone shows. Both of Go's servers end the connection for these.
-    fn check(&mut self, header: Header) -> Result<(), Close> {
-        // RFC 9113 §6.1 to §6.10, each for its type. An unknown type has no rules (§5.5).
-        let (is_length_valid, is_id_valid) = match header.kind {
-            kind::DATA | kind::HEADERS | kind::CONTINUATION | kind::PUSH_PROMISE => {
-                (true, header.id != 0)
-            }
-            // RFC 9113 §6.3 ends only the stream for a wrong length; Go ends the connection.
-            kind::PRIORITY => (header.length == 5, header.id != 0),
-            kind::RST_STREAM => (header.length == 4, header.id != 0),
-            kind::SETTINGS if header.has(flag::ACK) => (header.length == 0, header.id == 0),
-            kind::SETTINGS => (header.length.is_multiple_of(6), header.id == 0),
-            kind::PING => (header.length == 8, header.id == 0),
-            kind::GOAWAY => (header.length >= 8, header.id == 0),
-            kind::WINDOW_UPDATE => (header.length == 4, true),
-            _ => (true, true),
-        };
-        // RFC 9113 §4.2. For DATA, ending the stream would be enough; Go ends the connection
-        // (§5.4.1 allows that). The payload of such a frame has not been read.
-        if header.length > PAYLOAD_BYTES_MAX {
-            return Err(Close::Violation(
-                Code::FRAME_SIZE_ERROR,
-                "a frame is longer than 16384 bytes",
-            ));
-        }
-        // RFC 9113 §4.3: the frames of a block are contiguous. That excludes unknown types too
-        // (§5.5).
-        if let Some(continued) = &self.continued
-            && (header.kind, header.id) != (kind::CONTINUATION, continued.head.id)
-        {
-            return violation("another frame interrupts a header block");
-        }
-        if !is_length_valid {
-            return Err(Close::Violation(
-                Code::FRAME_SIZE_ERROR,
-                "a frame has the wrong length for its type",
-            ));
-        }
-        if !is_id_valid {
-            return violation("a frame has the wrong stream identifier for its type");
-        }
-        // RFC 9113 §3.4: SETTINGS is a part of the client's preface.
-        if !std::mem::replace(&mut self.has_settings, true) && header.kind != kind::SETTINGS {
-            return violation("the first frame is not SETTINGS");
-        }
-        Ok(())
-    }
-
-    pub(crate) fn memory_bytes(&self) -> usize {
-        self.partial.capacity()
-            + self.continued.as_ref().map_or(0, |headers| headers.block.capacity())
-    }
-}
-
 const WINDOW_OVERFLOW: Close =
     Close::Violation(Code::FLOW_CONTROL_ERROR, "a window is larger than 2^31-1");
-
-/// A connection error of the type PROTOCOL_ERROR.
-pub(crate) fn violation<T>(text: &'static str) -> Result<T, Close> {
-    Err(Close::Violation(Code::PROTOCOL_ERROR, text))
-}
 
 /// Takes up to `bytes` from the start of `input`.
 fn take<'i>(input: &mut &'i [u8], bytes: usize) -> &'i [u8] {

@@ -10,7 +10,7 @@
 use crate::connection::Phase;
 use crate::frame::{HEADER_BYTES, Header, U31_MAX, flag, number};
 use crate::hpack::Summary;
-use crate::receive::{Body, Outcome, violation};
+use crate::reader::{Body, Continued, Head, Outcome, violation};
 use crate::streams::{ReceiveWindow, Response, State};
 use crate::{Block, Close, Code, Connection, Event, Limit, Stream};
 
@@ -18,23 +18,6 @@ use crate::{Block, Close, Code, Connection, Event, Limit, Stream};
 /// list that is somewhat too large still gets a response. Beyond it the connection is closed: the
 /// block cannot be skipped, because it changes the dynamic table.
 const BLOCK_TO_LIST_RATIO_MAX: usize = 2;
-
-/// The start of a header block.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Head {
-    pub(crate) id: u32,
-    end: bool,
-    is_malformed: bool,
-}
-
-/// A header block that waits for CONTINUATION.
-#[derive(Debug)]
-pub(crate) struct Continued {
-    pub(crate) head: Head,
-    pub(crate) block: Vec<u8>,
-    /// With the headers of the frames, so that empty ones count too.
-    frame_bytes: usize,
-}
 
 impl Connection {
     /// Names and values of the last [`Event::Request`], until the next call of `receive` or `shrink`.
