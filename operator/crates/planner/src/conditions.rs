@@ -1,7 +1,7 @@
 //! The conditions of a cluster, in the order of its status.
 
 use crate::facts::{self, Facts};
-use crate::plan::why_no_quorum;
+use crate::no_quorum::why_no_quorum;
 use crate::summary::phase_unless_paused;
 use crate::{
     Action, AlarmKind, Budget, MemberObject, Observed, Phase, Pod, PodPhase, Side, Summary,

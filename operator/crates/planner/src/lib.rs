@@ -60,9 +60,11 @@ mod conditions;
 mod facts;
 mod message;
 mod migration;
+mod no_quorum;
 mod observed;
 mod plan;
 mod policy;
+mod probe;
 mod progress;
 mod summary;
 mod waiting;
@@ -74,13 +76,14 @@ pub use migration::{
     Backup, Check, EtcdMember, Migration, Service, Side, Stage, StatefulSet, Until,
 };
 pub use observed::{
-    Alarm, AlarmKind, Answer, Budget, ClusterId, ClusterMember, DesiredState, Expansion,
-    FailedAction, Growth, KeptVolume, MemberObject, Membership, Observed, Pending, Pod, PodFacts,
-    PodPhase, Probe, Recorded, RecoverOrder, Remedy, Retention, Start, Storage, Target, Version,
-    Volume, VolumeFacts, VolumePhase, VolumeSize,
+    Alarm, AlarmKind, Budget, ClusterMember, DesiredState, Expansion, FailedAction, Growth,
+    KeptVolume, MemberObject, Membership, Observed, Pending, Pod, PodFacts, PodPhase, Recorded,
+    RecoverOrder, Remedy, Retention, Start, Storage, Target, Volume, VolumeFacts, VolumePhase,
+    VolumeSize,
 };
 pub use plan::{Plan, plan};
 pub use policy::Policy;
+pub use probe::{Answer, ClusterId, Probe, Version};
 pub use progress::{EtcdSummary, MigrationPhase, Progress};
 pub use quorum::{MemberId, Role};
 pub use summary::{MemberSummary, Phase, Quorum, Summary};

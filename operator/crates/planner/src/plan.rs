@@ -11,8 +11,6 @@ mod recover;
 mod repair;
 mod volumes;
 
-pub(crate) use repair::why_no_quorum;
-
 use crate::facts::{Facts, Trial, broken, claim_deleted, pod, volume};
 use crate::{
     Action, AlarmKind, Broken, MemberObject, Observed, Operation, OperationKind, Outcome, Part,

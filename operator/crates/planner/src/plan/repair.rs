@@ -2,10 +2,10 @@
 //! and give a Pod that cannot start or serve the revision that repairs it. Without a quorum these are
 //! the only actions.
 
-use crate::facts::{Facts, answer, broken, has_usable_volume, pod};
+use crate::facts::{answer, broken, has_usable_volume, pod};
+use crate::no_quorum::why_no_quorum;
 use crate::{
-    Action, MemberObject, OperationKind, Part, Pod, PodPhase, Start, Survivor, Target, Volume,
-    VolumePhase, WaitingOn, Why,
+    Action, MemberObject, OperationKind, Part, Pod, PodPhase, Start, Target, Volume, WaitingOn, Why,
 };
 
 use super::{Next, Planner};
@@ -176,83 +176,4 @@ impl<'a> Planner<'a> {
         self.overdue();
         Next::Wait
     }
-}
-
-/// Why the voters that were known last have no quorum.
-pub(crate) fn why_no_quorum(facts: &Facts<'_>) -> WaitingOn {
-    if facts.moving().is_some() {
-        let why = "the operator reaches no quorum of the members of both sides; start those that \
-                   are down, and check the network between them, the certificates and the password \
-                   of root";
-        return WaitingOn::MigrationBlocked { why: why.to_owned() };
-    }
-    if let Some(migration) = facts.observed.migration.as_ref()
-        && facts.objects.is_empty()
-    {
-        let why = "no member has joined the source yet".to_owned();
-        return if migration.to == crate::Side::Etcd || migration.rollback {
-            WaitingOn::HandedOver
-        } else {
-            WaitingOn::Migrating { why }
-        };
-    }
-    let (voters, answering, needed) = facts.last_count();
-    let is_ready = |voter: &&MemberObject| {
-        pod(voter)
-            .is_some_and(|pod| pod.phase == PodPhase::Running { ready: true } && !pod.node_silent)
-            // The operator may not resolve the name of a new Pod yet.
-            && !facts.is_stopped_intact(voter)
-    };
-    let ready = facts.last_voters().filter(is_ready).count();
-    let stopped = facts.last_voters();
-    let stopped: Vec<_> = stopped.filter(|voter| facts.is_stopped_intact(voter)).collect();
-    if answering >= needed {
-        return WaitingOn::NoLeader { answering, needed };
-    }
-    // The readiness probe is a linearizable read, which needs a quorum.
-    if answering == 0 && ready >= needed {
-        return WaitingOn::QuorumUnreachable { ready, needed };
-    }
-    if answering + stopped.len() >= needed {
-        let starts = stopped.iter().filter(|voter| {
-            // An autoscaler adds a node for the pending Pod, so no user has to act.
-            let awaits_node = crate::facts::volume(voter)
-                .is_some_and(|volume| volume.phase == VolumePhase::NoNodeNow);
-            (awaits_node || pod(voter).is_none_or(|pod| broken(pod).is_none()))
-                && !facts.rejected(&voter.name, &voter.revision)
-        });
-        return WaitingOn::QuorumNotRunning {
-            voters,
-            answering,
-            needed,
-            members: stopped.iter().map(|voter| voter.name.clone()).collect(),
-            stuck: answering + starts.count() < needed,
-        };
-    }
-    WaitingOn::QuorumLost { voters, answering, needed, survivors: survivors(facts) }
-}
-
-/// Members with a volume, sorted by term, then by commit index, as in the plugin and in
-/// docs/quorum-loss.md. A member that was partitioned in an older term lacks what the others have
-/// committed since.
-fn survivors(facts: &Facts<'_>) -> Vec<Survivor> {
-    let with_disk = facts.last_voters().filter(|object| match &object.volume {
-        Volume::Present(volume) => {
-            !matches!(volume.phase, VolumePhase::Lost | VolumePhase::Terminating)
-        }
-        Volume::Unknown => true,
-        Volume::Absent => false,
-    });
-    let mut survivors: Vec<_> = with_disk
-        .map(|object| {
-            let answer = answer(object);
-            Survivor {
-                member: object.name.clone(),
-                term: answer.map_or(0, |answer| answer.term),
-                raft_index: answer.map(|answer| answer.raft_index),
-            }
-        })
-        .collect();
-    survivors.sort_by_key(|survivor| std::cmp::Reverse((survivor.term, survivor.raft_index)));
-    survivors
 }
