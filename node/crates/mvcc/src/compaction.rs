@@ -11,7 +11,7 @@
 //! A crash in between is harmless: at start, `scheduledCompactRev` is then above
 //! `finishedCompactRev`, and the compaction starts again.
 //!
-//! Compactions run one after the other, which [`Queue`] ensures. `finishedCompactRev` therefore only
+//! Compactions run one after the other, which their `Queue` ensures. `finishedCompactRev` therefore only
 //! grows, and no record that a compaction at this revision removes is left.
 //!
 //! The index says which records to delete; etcd finds them by scanning all records. So the
@@ -30,20 +30,15 @@
 //!    tombstone went before an older put of its key, a start after a crash would find the key live.
 //! 5. `finishedCompactRev` is written after the last deletion, so no commit has it earlier.
 //!
-//! `queue` has the diagram of states.
-
-mod queue;
+//! `compaction_queue` has the diagram of states.
 
 use backend::{Bucket, Writer};
 use bytes::Bytes;
 use failpoint::failpoint;
 
-pub(crate) use self::queue::Queue;
-use self::queue::{Scheduled, Stage};
-use crate::hash::{Hashing, KeyValueHash};
-use crate::indexed::compactions;
-use crate::obsolete::Obsolete;
-use crate::store::{FINISHED_COMPACT, SCHEDULED_COMPACT};
+use crate::compaction_queue::{Scheduled, Stage};
+use crate::hash::KeyValueHash;
+use crate::indexed::{FINISHED_COMPACT, SCHEDULED_COMPACT, compactions};
 use crate::{Error, Mvcc, MvccWriter, Revision};
 
 /// Recommended `records_max` for [`MvccWriter::compact_step`]: such a step takes well below a
@@ -86,36 +81,6 @@ pub struct CompactWork {
     pub deleted: usize,
 }
 
-/// The part of a compaction after its hash.
-#[derive(Debug)]
-struct Deletion {
-    hash: KeyValueHash,
-    /// The first key of the next leaf of the index; `None` after the last leaf.
-    next: Option<Box<[u8]>>,
-    /// Records already removed from the index, but not yet from the backend.
-    to_delete: Obsolete,
-    removed: usize,
-    stale: usize,
-}
-
-impl From<Hashing> for Deletion {
-    fn from(hashing: Hashing) -> Self {
-        let mut deletion = Deletion {
-            hash: hashing.done(),
-            next: Some(Box::default()),
-            to_delete: Obsolete::default(),
-            removed: 0,
-            stale: 0,
-        };
-        // They join the same order as the others, because a stale tombstone may hide a stale put.
-        for record in hashing.into_stale() {
-            deletion.to_delete.push(record);
-            deletion.stale += 1;
-        }
-        deletion
-    }
-}
-
 impl Mvcc {
     /// Continues the hash of the first unfinished compaction by up to `records_max` records, and
     /// returns whether there is more to hash now. Does nothing while another thread is in this
@@ -131,7 +96,7 @@ impl Mvcc {
         // Nothing is removed from the index until this hash is put back as complete. Later
         // compactions only wait in the queue, so only a snapshot can make the index invalid.
         let valid = |_: &_, _: &_| self.compactions.lock().epoch() == epoch;
-        let stage = hashing.step(self, records_max, valid).map(|more| {
+        let stage = hashing.step(&self.state, records_max, valid).map(|more| {
             if more == Some(false) {
                 Stage::Deleting(hashing.into())
             } else {

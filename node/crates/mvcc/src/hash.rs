@@ -12,18 +12,16 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use backend::{Bucket, View};
+use parking_lot::RwLock;
 
 use crate::index::{Index, Keys, Standing};
 use crate::indexed::read_record;
-use crate::store::{State, check_revision};
-use crate::{Error, Mvcc, RecordKey, Revision};
-
-/// Number of stored hashes of finished compactions, as in etcd.
-pub(crate) const HASHES_MAX: usize = 10;
+use crate::state::State;
+use crate::{Error, RecordKey, Revision};
 
 /// Records hashed per lookup phase: the index's lock is held for one chunk of lookups, about 100
 /// µs.
-const CHUNK_RECORDS: usize = 512;
+pub(crate) const CHUNK_RECORDS: usize = 512;
 /// Bytes of records held in memory during the lookups.
 const CHUNK_BYTES: usize = 1 << 20;
 
@@ -50,63 +48,10 @@ impl KeyValueHash {
     }
 }
 
-impl Mvcc {
-    /// Returns the hash at a revision (0 for the current one), and the current revision.
-    ///
-    /// If a compaction at this revision finished since the start, this is the hash computed at that
-    /// time: it covers what that compaction removed, so that members can be compared even though
-    /// they compacted at different times. Reads the whole bucket, so it must not run on the
-    /// applier's thread.
-    pub fn hash_by_revision(&self, revision: i64) -> Result<(KeyValueHash, i64), Error> {
-        if let Some(stored) = self.hashes.lock().iter().find(|hash| hash.revision == revision) {
-            return Ok((*stored, self.revision()));
-        }
-        // A compaction in the meantime removes revisions from the index: start again.
-        loop {
-            let (current, hash) = {
-                let state = self.state.read();
-                // etcd checks positive revisions only; a hash at a negative one covers nothing.
-                let revision = match revision {
-                    0 => state.current,
-                    1.. => check_revision(revision, state.current, state.compacted)?,
-                    _ => revision,
-                };
-                (state.current, Hashing::new(state.compacted, revision))
-            };
-            let mut hash = hash;
-            let mut more = true;
-            while more {
-                match hash.step(self, CHUNK_RECORDS, |state, hash| {
-                    state.compacted == hash.compact_revision
-                })? {
-                    Some(more_left) => more = more_left,
-                    None => break,
-                }
-            }
-            if !more {
-                return Ok((hash.done(), current));
-            }
-        }
-    }
-
-    /// The hashes of the last finished compactions, by revision; at most 10.
-    pub fn stored_hashes(&self) -> Vec<KeyValueHash> {
-        self.hashes.lock().iter().copied().collect()
-    }
-
-    pub(crate) fn store_hash(&self, hash: KeyValueHash) {
-        let mut hashes = self.hashes.lock();
-        hashes.push_back(hash);
-        if hashes.len() > HASHES_MAX {
-            hashes.pop_front();
-        }
-    }
-}
-
 /// A hash that is being computed.
 #[derive(Debug)]
 pub(crate) struct Hashing {
-    compact_revision: i64,
+    pub(crate) compact_revision: i64,
     revision: i64,
     phase: Phase,
     /// Whether any key is live at `revision`.
@@ -143,7 +88,7 @@ struct Chunk {
 }
 
 impl Hashing {
-    fn new(compact_revision: i64, revision: i64) -> Self {
+    pub(crate) fn new(compact_revision: i64, revision: i64) -> Self {
         Self {
             compact_revision,
             revision,
@@ -164,15 +109,15 @@ impl Hashing {
     /// `valid` reports that the index no longer covers the revision.
     pub(crate) fn step(
         &mut self,
-        mvcc: &Mvcc,
+        lock: &RwLock<State>,
         records_max: usize,
         valid: impl Fn(&State, &Self) -> bool,
     ) -> Result<Option<bool>, Error> {
         let chunk = match &self.phase {
-            Phase::Records(from) => self.read(&mvcc.view(), from, records_max)?,
+            Phase::Records(from) => self.read(&view_of(lock), from, records_max)?,
             _ => Chunk::default(),
         };
-        let state = mvcc.state.read();
+        let state = lock.read();
         if !valid(&state, self) {
             return Ok(None);
         }
@@ -183,7 +128,7 @@ impl Hashing {
                 match next {
                     Some(next) => Phase::Keys(next),
                     None => {
-                        self.live_at = self.revision_of_kept(mvcc)?;
+                        self.live_at = self.revision_of_kept(lock)?;
                         Phase::Records(Box::default())
                     }
                 }
@@ -236,12 +181,12 @@ impl Hashing {
     /// The value for `live_at`. etcd hashes the old records that a compaction at `revision` would
     /// keep, and all that are left if it would keep nothing. For the hash of a compaction, and only
     /// for that, a tombstone at its revision counts as kept.
-    fn revision_of_kept(&self, mvcc: &Mvcc) -> Result<i64, Error> {
+    fn revision_of_kept(&self, lock: &RwLock<State>) -> Result<i64, Error> {
         let mut keeps_any = self.has_keys;
         if !keeps_any && self.stale.is_some() {
             // A revision that has records and leaves no key has a tombstone.
             let from = Revision::new(self.revision, 0).to_bytes();
-            let view = mvcc.view();
+            let view = view_of(lock);
             view.scan(Bucket::Key, &from, Some(&self.end()), &mut |_, _| {
                 keeps_any = true;
                 ControlFlow::Break(())
@@ -310,4 +255,9 @@ impl Hashing {
         }
         Ok(false)
     }
+}
+
+/// Holds the lock only while it takes the view.
+fn view_of(lock: &RwLock<State>) -> View {
+    lock.read().backend.view()
 }

@@ -8,8 +8,13 @@ use bytes::Bytes;
 
 use crate::index::{Index, Runs};
 use crate::record::RecordHead;
-use crate::store::{FINISHED_COMPACT, SCHEDULED_COMPACT, State};
-use crate::{Error, RecordKey, Restored, Revision};
+use crate::state::State;
+use crate::{Error, RecordKey, Revision};
+
+/// Key in the bucket `meta`: the revision of the last compaction that was started.
+pub(crate) const SCHEDULED_COMPACT: &[u8] = b"scheduledCompactRev";
+/// Key in the bucket `meta`: the revision of the last compaction that finished.
+pub(crate) const FINISHED_COMPACT: &[u8] = b"finishedCompactRev";
 
 /// The highest revision in a database. No cluster reaches it, and the next transaction must be able
 /// to increment the revision. A database with a higher one is damaged or forged.
@@ -23,6 +28,14 @@ const PROGRESS_BYTES: u64 = 1 << 20;
 pub struct Indexed {
     pub(crate) state: State,
     pub(crate) restored: Restored,
+}
+
+/// Leases found by [`Mvcc::open`](crate::Mvcc::open).
+#[derive(Debug, Default)]
+pub struct Restored {
+    /// The keys with a lease, and its ID, in key order. The lessor attaches them; a key whose lease
+    /// does not exist stays without one.
+    pub leases: Vec<(Bytes, i64)>,
 }
 
 /// A range of records, sorted for the index.

@@ -33,6 +33,17 @@
 //! The format of the records is part of the protocol: members, also those that run etcd, compare
 //! hashes of them. `tests/etcd.rs` checks it with files and hashes recorded from etcd.
 //!
+//! Layers, from the top; a module uses only those below it, except that the streams of `watch` read
+//! the store that owns their hub:
+//!
+//! ```text
+//!   open, compaction, write, cache, comparison, arriving   open, change and compare a store
+//!   cursor, request, read, listing, hashes, records        read it
+//!   store, watch                                           `Mvcc`, and its `WatchHub`
+//!   compaction_queue, hash, indexed, state                 what the store holds
+//!   index, record, revision                                data structures and formats
+//! ```
+//!
 //! Lock order: state, hub, queue of a stream; and state, queue of the compactions.
 //!
 //! Not in this crate: validation and permissions of requests, leases (a record contains only the
@@ -43,20 +54,24 @@
 mod arriving;
 mod cache;
 mod compaction;
+mod compaction_queue;
 mod comparison;
 mod cursor;
 mod error;
 mod hash;
+mod hashes;
 mod index;
 mod indexed;
 mod listing;
 mod obsolete;
+mod open;
 mod operations;
 mod read;
 mod record;
 mod records;
 mod request;
 mod revision;
+mod state;
 mod store;
 pub mod watch;
 mod write;
@@ -73,12 +88,12 @@ pub use comparison::Difference;
 pub use cursor::RangeCursor;
 pub use error::Error;
 pub use hash::KeyValueHash;
-pub use indexed::{IndexPart, Indexed};
+pub use indexed::{IndexPart, Indexed, Restored};
 pub use listing::Listing;
 pub use operations::Operations;
 pub use read::{Meter, MeteredView, PinnedView, RangeOptions, RangeResult, ReadView};
 pub use records::RecordSize;
 pub use request::{has_revision_filters, is_key_order, range_request};
 pub use revision::{RecordKey, RecordKeyBytes, Revision};
-pub use store::{Mvcc, Restored};
+pub use store::Mvcc;
 pub use write::{Changes, Deleted, MvccWriter, Put, WriteTxn};

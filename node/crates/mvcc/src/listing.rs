@@ -3,12 +3,11 @@
 //! A record is an encoded `KeyValue`. Decoded, a million small pairs would take twice the memory of
 //! the response, in addition to it.
 
-use api::etcdserverpb as pb;
 use backend::{Bucket, View};
 use bytes::{BufMut, Bytes};
 use prost::encoding::bytes as field;
 
-use crate::{Error, Revision, has_revision_filters, is_key_order};
+use crate::{Error, Revision};
 
 /// The number of the field `kvs` in `RangeResponse`.
 const KVS: u32 = 2;
@@ -24,12 +23,6 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// Whether the response has all pairs of the range, as they are stored.
-    pub fn answers(request: &pb::RangeRequest) -> bool {
-        let is_whole = request.limit <= 0 && !request.keys_only && !request.count_only;
-        is_whole && is_key_order(request) && !has_revision_filters(request)
-    }
-
     /// Adds a record and returns it, unless it is missing. `view` is the same in each call.
     pub(crate) fn add(&mut self, view: &View, at: Revision) -> Result<Option<Bytes>, Error> {
         let settled = self.settled.get_or_insert_with(|| view.settled());

@@ -13,7 +13,7 @@ use backend::{Bucket, View, Writer};
 use bytes::Bytes;
 
 use crate::index::{Index, Keys, Located};
-use crate::store::State;
+use crate::state::{State, check_revision};
 use crate::{Error, Listing, Mvcc, Operations, RecordKey, Revision, record};
 
 /// Entries of the index visited while holding the lock once: about 50 µs.
@@ -126,7 +126,7 @@ pub trait ReadView {
     /// Returns the error that a read at this revision would fail with, if any. A transaction checks
     /// all its ranges this way before its first change.
     fn check_revision(&self, revision: i64) -> Result<(), Error> {
-        crate::store::check_revision(revision, self.revision(), self.compact_revision()).map(drop)
+        check_revision(revision, self.revision(), self.compact_revision()).map(drop)
     }
 }
 
@@ -221,7 +221,7 @@ impl Mvcc {
         let (view, modified, current) = {
             let state = self.state.read();
             let current = pinned.unwrap_or(state.current);
-            let at = crate::store::check_revision(revision, current, state.compacted)?;
+            let at = check_revision(revision, current, state.compacted)?;
             match state.index.get(key, at) {
                 None => return Ok(Some((None, current))),
                 Some(located) => (state.backend.view(), located.modified, current),
@@ -296,7 +296,7 @@ impl Mvcc {
         let (view, current, at, mut chunk, mut total) = {
             let state = self.state.read();
             let current = pinned.unwrap_or(state.current);
-            let at = crate::store::check_revision(options.revision, current, state.compacted)?;
+            let at = check_revision(options.revision, current, state.compacted)?;
             let total = lookup.total(&state.index, at);
             let chunk = if options.count_only {
                 Chunk::default()
@@ -384,7 +384,7 @@ pub(crate) fn range_inside(
     current: i64,
     options: &RangeOptions<'_>,
 ) -> Result<RangeResult, Error> {
-    let at = crate::store::check_revision(options.revision, current, state.compacted)?;
+    let at = check_revision(options.revision, current, state.compacted)?;
     let record = |modified: Revision| match writer.get(Bucket::Key, &modified.to_bytes())? {
         Some(bytes) => record::decode(modified, bytes).map(Some),
         None => Err(Error::MissingRecord { at: modified }),

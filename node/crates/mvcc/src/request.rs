@@ -11,7 +11,7 @@ use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use pb::range_request::{SortOrder, SortTarget};
 
-use crate::{Error, RangeOptions, ReadView};
+use crate::{Error, Listing, RangeOptions, ReadView};
 
 /// Answers a range request from a view. The caller has validated the key and the sort options;
 /// unknown options count as the default.
@@ -69,6 +69,14 @@ pub(crate) fn range_with_total(
         more,
         count: result.count,
     })
+}
+
+impl Listing {
+    /// Whether the response has all pairs of the range, as they are stored.
+    pub fn answers(request: &pb::RangeRequest) -> bool {
+        let is_whole = request.limit <= 0 && !request.keys_only && !request.count_only;
+        is_whole && is_key_order(request) && !has_revision_filters(request)
+    }
 }
 
 /// Whether the request wants the order of the index, so that a read can end at its limit.

@@ -1,27 +1,21 @@
 //! The store as shared by all threads.
 
 use std::collections::VecDeque;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
-use backend::{Backend, View, Writer};
-use bytes::Bytes;
+use backend::View;
 use parking_lot::{Mutex, RwLock};
 
-use crate::compaction::Queue;
+use crate::compaction_queue::Queue;
 use crate::hash::KeyValueHash;
-use crate::index::Index;
-use crate::indexed::compactions;
 use crate::operations::Counters;
+use crate::state::State;
 use crate::watch::WatchHub;
-use crate::{Error, Indexed, MvccWriter, Operations, Revision};
+use crate::{Error, Operations, Revision};
 
-/// Key in the bucket `meta`: the revision of the last compaction that was started.
-pub(crate) const SCHEDULED_COMPACT: &[u8] = b"scheduledCompactRev";
-/// Key in the bucket `meta`: the revision of the last compaction that finished.
-pub(crate) const FINISHED_COMPACT: &[u8] = b"finishedCompactRev";
-
-/// The store. Any thread may read it; only the one [`MvccWriter`] changes it.
+/// The store. Any thread may read it; only the one [`MvccWriter`](crate::MvccWriter)
+/// changes it.
 #[derive(Debug)]
 pub struct Mvcc {
     pub(crate) state: RwLock<State>,
@@ -38,47 +32,12 @@ pub struct Mvcc {
     pub(crate) operations: Counters,
 }
 
-/// The parts of the store that change together. The writer holds the lock for a whole transaction,
-/// so readers see the index exactly as of `current`.
-#[derive(Debug)]
-pub(crate) struct State {
-    pub(crate) backend: Backend,
-    pub(crate) index: Index,
-    /// The revision of the last transaction; 1 in a new store.
-    pub(crate) current: i64,
-    /// The revision of the last compaction, running or finished; -1 if there was none.
-    pub(crate) compacted: i64,
-}
-
-/// Leases found by [`Mvcc::open`].
-#[derive(Debug, Default)]
-pub struct Restored {
-    /// The keys with a lease, and its ID, in key order. The lessor attaches them; a key whose lease
-    /// does not exist stays without one.
-    pub leases: Vec<(Bytes, i64)>,
-}
-
 impl Mvcc {
-    /// Opens the store and resumes an interrupted compaction.
-    ///
-    /// Reads the whole bucket `key`, so the time is linear in its size.
-    pub fn open(
-        backend: Backend,
-        writer: &mut Writer,
-    ) -> Result<(Arc<Self>, MvccWriter, Restored), Error> {
-        Self::open_indexed(Indexed::read(backend)?, writer)
-    }
-
-    /// [`Mvcc::open`] for a database whose index the caller has built.
-    pub fn open_indexed(
-        indexed: Indexed,
-        writer: &mut Writer,
-    ) -> Result<(Arc<Self>, MvccWriter, Restored), Error> {
-        let Indexed { state, restored } = indexed;
-        let (finished, _) = compactions(&writer.view())?;
+    /// `finished`: the revision of the last finished compaction.
+    pub(crate) fn new(state: State, finished: i64) -> Self {
         let mut queue = Queue::default();
         queue.restart(finished, state.compacted);
-        let mvcc = Arc::new(Self {
+        Self {
             current: AtomicI64::new(state.current),
             compacted: AtomicI64::new(state.compacted),
             hub: WatchHub::new(state.current),
@@ -88,9 +47,7 @@ impl Mvcc {
             compactions: Mutex::new(queue),
             missing_record: OnceLock::new(),
             hashes: Mutex::default(),
-        });
-        let mvcc_writer = MvccWriter::new(mvcc.clone());
-        Ok((mvcc, mvcc_writer, restored))
+        }
     }
 
     /// The revision of the last transaction.
@@ -156,17 +113,4 @@ impl Mvcc {
         drop(state);
         drop(old);
     }
-}
-
-/// Checks the revision of a read: a revision above the current one is `Future`, one below the
-/// compact revision is `Compacted`; the compact revision itself can be read.
-pub(crate) fn check_revision(requested: i64, current: i64, compacted: i64) -> Result<i64, Error> {
-    let revision = if requested <= 0 { current } else { requested };
-    if revision > current {
-        return Err(Error::Future);
-    }
-    if revision < compacted {
-        return Err(Error::Compacted);
-    }
-    Ok(revision)
 }

@@ -15,10 +15,10 @@ use failpoint::failpoint;
 use parking_lot::RwLockWriteGuard;
 
 use crate::index::{Index, Prior};
-use crate::indexed::compactions;
+use crate::indexed::{Restored, compactions};
 use crate::read::{put_key, range_inside};
 use crate::record::{self, RecordHead};
-use crate::store::{Restored, State};
+use crate::state::State;
 use crate::watch::Change;
 use crate::{
     Error, Indexed, Mvcc, Operations, RangeOptions, RangeResult, ReadView, RecordKey, Revision,

@@ -4,7 +4,7 @@ use platform::{Disk as _, OpenMode};
 use testkit::Rng;
 
 use super::*;
-use crate::store::FINISHED_COMPACT;
+use crate::indexed::FINISHED_COMPACT;
 use crate::testing::Fixture;
 use crate::{Arriving, IndexPart, RecordKey};
 

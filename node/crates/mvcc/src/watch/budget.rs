@@ -11,7 +11,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use super::queue::Wake;
+use super::Wake;
 
 /// The counter of one store.
 pub(super) struct Budget {

@@ -4,13 +4,12 @@ use std::sync::{Arc, OnceLock};
 
 use api::etcdserverpb as pb;
 use api::mvccpb::{self, KeyValue};
-use backend::Bucket;
 use bytes::Bytes;
 
 use super::budget::{Budget, Charge};
 use super::wire::{self, Prefix};
-use crate::record::{self, RecordHead};
-use crate::{Error, Mvcc, Revision};
+use crate::record;
+use crate::{Error, Revision};
 
 /// The memory of an event in addition to its records: its fields, and what the allocator adds.
 pub(super) const EVENT_BYTES: usize = size_of::<Event>() + 96;
@@ -37,6 +36,14 @@ pub struct Event {
     charge: Charge,
 }
 
+/// The source of the previous pairs of events. The store implements it: it owns the queues, so they
+/// and their events do not refer to its type.
+pub trait PriorRecords {
+    /// Reads the record of a change's key at the revision before it; `None` if the key did not exist
+    /// or that revision has been compacted.
+    fn replaced_record(&self, change: &Change) -> Result<Option<(Revision, Bytes)>, Error>;
+}
+
 /// The pair that a change replaced, and the encoding of the event with it.
 #[derive(Debug)]
 struct Prior {
@@ -61,15 +68,15 @@ impl Event {
     }
 
     /// Its size in a response. It reads the previous pair; an error is left to the encoding.
-    pub(super) fn encoded_bytes(&self, mvcc: &Mvcc, prev_kv: bool) -> usize {
-        let parts = self.parts(mvcc, prev_kv).unwrap_or_default();
+    pub(super) fn encoded_bytes(&self, store: &dyn PriorRecords, prev_kv: bool) -> usize {
+        let parts = self.parts(store, prev_kv).unwrap_or_default();
         parts.iter().map(|part| part.len()).sum()
     }
 
     /// Returns the encoded event as a field of a response. Parts may be empty.
-    fn parts(&self, mvcc: &Mvcc, prev_kv: bool) -> Result<[&[u8]; 4], Error> {
+    fn parts(&self, store: &dyn PriorRecords, prev_kv: bool) -> Result<[&[u8]; 4], Error> {
         let kv = &self.change.encoded;
-        Ok(match self.prior(mvcc, prev_kv)? {
+        Ok(match self.prior(store, prev_kv)? {
             None => [&self.before_kv, kv, &[], &[]],
             Some(prior) => [&prior.before_kv, kv, &prior.before_record, &prior.record],
         })
@@ -77,7 +84,7 @@ impl Event {
 
     /// Returns the previous pair, unless it is not wanted, the key was created or the pair has been
     /// compacted. It is read once for all watchers.
-    fn prior(&self, mvcc: &Mvcc, is_wanted: bool) -> Result<Option<&Prior>, Error> {
+    fn prior(&self, store: &dyn PriorRecords, is_wanted: bool) -> Result<Option<&Prior>, Error> {
         if !is_wanted || self.is_creation() {
             return Ok(None);
         }
@@ -85,7 +92,7 @@ impl Event {
             return Ok(prior.as_ref());
         }
         let change = &self.change;
-        let prior = mvcc.replaced_record(change)?.map(|(at, record)| Prior {
+        let prior = store.replaced_record(change)?.map(|(at, record)| Prior {
             at,
             before_kv: wire::before_kv(change.tombstone, change.encoded.len(), Some(record.len())),
             before_record: wire::before_prior(record.len()),
@@ -198,11 +205,11 @@ impl Response {
     }
 
     /// The size of its events in a message, with the previous pairs, which it reads.
-    pub fn events_bytes(&self, mvcc: &Mvcc) -> usize {
+    pub fn events_bytes(&self, store: &dyn PriorRecords) -> usize {
         let Response::Events { events, prev_kv, .. } = self else {
             return 0;
         };
-        let sizes = events.iter().map(|event| event.encoded_bytes(mvcc, *prev_kv));
+        let sizes = events.iter().map(|event| event.encoded_bytes(store, *prev_kv));
         sizes.sum()
     }
 
@@ -226,7 +233,7 @@ impl Response {
     /// a previous pair cannot be read; [`Response::into_message`] then returns the error.
     pub fn send_encoded(
         &self,
-        mvcc: &Mvcc,
+        store: &dyn PriorRecords,
         mut header: pb::ResponseHeader,
         bytes_max: usize,
         send: impl FnOnce(&[&[u8]]) -> bool,
@@ -238,7 +245,7 @@ impl Response {
         let head = wire::head(header, *watch_id);
         let mut bytes = head.len();
         let mut parts_of = |event| {
-            let parts = Event::parts(event, mvcc, *prev_kv).ok()?;
+            let parts = Event::parts(event, store, *prev_kv).ok()?;
             bytes += parts.iter().map(|part| part.len()).sum::<usize>();
             (bytes <= bytes_max).then_some(parts)
         };
@@ -257,7 +264,7 @@ impl Response {
 
     /// Converts the response to its message, and reads the previous pairs if requested. In the
     /// header only the revision is set.
-    pub fn into_message(self, mvcc: &Mvcc) -> Result<pb::WatchResponse, Error> {
+    pub fn into_message(self, store: &dyn PriorRecords) -> Result<pb::WatchResponse, Error> {
         let header = |revision| Some(pb::ResponseHeader { revision, ..Default::default() });
         Ok(match self {
             Response::Created { watch_id, revision } => pb::WatchResponse {
@@ -293,7 +300,7 @@ impl Response {
             Response::Events { watch_id, revision, events, prev_kv, .. } => {
                 let message = |event: &Arc<Event>| {
                     let decode = |prior: &Prior| record::decode(prior.at, prior.record.clone());
-                    let prior = event.prior(mvcc, prev_kv)?.map(decode).transpose()?;
+                    let prior = event.prior(store, prev_kv)?.map(decode).transpose()?;
                     let kind = if event.change.tombstone {
                         mvccpb::event::EventType::Delete
                     } else {
@@ -314,32 +321,5 @@ impl Response {
                 }
             }
         })
-    }
-}
-
-impl Mvcc {
-    /// Reads the record of a change's key at the revision before it; `None` if the key did not exist
-    /// or that revision has been compacted.
-    fn replaced_record(&self, change: &Change) -> Result<Option<(Revision, Bytes)>, Error> {
-        let before = change.kv.mod_revision.saturating_sub(1);
-        let state = self.state.read();
-        if before <= 0 || !(state.compacted..=state.current).contains(&before) {
-            return Ok(None);
-        }
-        // The transaction itself may have written the replaced record.
-        let known = change.replaced.filter(|at| at.main <= before);
-        let find = || Some(state.index.get(&change.kv.key, before)?.modified);
-        let Some(at) = known.or_else(find) else {
-            return Ok(None);
-        };
-        let view = state.backend.view();
-        drop(state);
-        match view.get(Bucket::Key, &at.to_bytes())? {
-            Some(record) => {
-                RecordHead::decode(at, &record)?;
-                Ok(Some((at, record)))
-            }
-            None => self.check_missing_record(at, before).map(|()| None),
-        }
     }
 }

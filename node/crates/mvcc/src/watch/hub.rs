@@ -9,11 +9,12 @@ use api::etcdserverpb as pb;
 use parking_lot::{Mutex, MutexGuard};
 use pb::watch_create_request::FilterType;
 
+use super::Wake;
 use super::budget::Budget;
 use super::direct::Deferred;
 use super::event::{Change, Event, Events, Response};
 use super::group::{Group, Watched, WatcherKey};
-use super::queue::{Pushed, Queue, Wake};
+use super::queue::{Pushed, Queue};
 
 /// Transactions kept while any watcher is unsynced: a watcher that has almost caught up gets the
 /// rest from here, so that it becomes synced however fast writes arrive.

@@ -30,9 +30,11 @@
 mod budget;
 mod direct;
 mod event;
+mod flush;
 mod group;
 mod hub;
 mod interval;
+mod prior;
 mod progress;
 mod queue;
 mod shed;
@@ -47,16 +49,18 @@ use std::sync::Arc;
 
 use api::etcdserverpb as pb;
 
-pub use direct::Sink;
-pub use event::{Change, Event, Events, Response};
+pub use event::{Change, Event, Events, PriorRecords, Response};
 pub use hub::{StreamLag, WatchCounts, WatchHub};
-pub use queue::Wake;
+pub use queue::Sink;
 pub use split::fragments;
 pub use sync::{SYNC_STEP_RECORDS, SyncStep};
 
 use crate::Mvcc;
 use hub::{Refusal, StreamKey};
 use queue::Queue;
+
+/// Called when a queue has responses for its task. It must not call back into the hub.
+pub type Wake = Box<dyn Fn() + Send + Sync>;
 
 /// The watch stream of one client. Dropping it removes its watchers.
 #[derive(Debug)]

@@ -17,9 +17,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::Wake;
 use super::budget::{Budget, Charge};
-use super::direct::Sink;
-use super::event::{Event, Response};
+use super::event::{Event, PriorRecords, Response};
 
 /// Maximum number of responses. If a client does not read fast enough to stay below it, its
 /// watchers become unsynced and catch up from the store.
@@ -35,8 +35,22 @@ const KEPT_RESPONSES: usize = 32;
 /// References to events are counted in steps of this number, so that few pushes change the budget.
 const COUNTED_EVENTS_STEP: usize = 256;
 
-/// Called when a queue has responses for its task. It must not call back into the hub.
-pub type Wake = Box<dyn Fn() + Send + Sync>;
+/// Sends the events of a stream on the applier's thread. Its methods are called without a lock, and
+/// only while the stream's task holds no response. They must not wait for the client.
+pub trait Sink: Send + Sync {
+    /// Sends events after all responses that the task has taken, and returns their size. Returns
+    /// `None` if it sends nothing, for example because they are larger than `bytes_max`; the task
+    /// then gets the response.
+    fn send(
+        &self,
+        store: &dyn PriorRecords,
+        response: &Response,
+        bytes_max: usize,
+    ) -> Option<usize>;
+
+    /// Called once after the responses of a batch, if any was sent.
+    fn flush(&self);
+}
 
 pub(super) struct Queue {
     state: Mutex<State>,

@@ -38,7 +38,7 @@ fn stream(store: &Fixture) -> (WatchStream, Arc<AtomicUsize>) {
 
 fn messages(stream: &WatchStream) -> Vec<pb::WatchResponse> {
     std::iter::from_fn(|| stream.next())
-        .map(|response| response.into_message(stream.mvcc()).unwrap())
+        .map(|response| response.into_message(stream.mvcc().as_ref()).unwrap())
         .collect()
 }
 
@@ -343,7 +343,7 @@ fn fragments_stay_below_the_size_limit() {
     assert!(!stream.next().unwrap().may_fragment());
     let response = stream.next().unwrap();
     assert!(response.may_fragment());
-    let whole = response.into_message(&store.mvcc).unwrap();
+    let whole = response.into_message(&*store.mvcc).unwrap();
     assert_eq!(fragments(whole.clone(), 1 << 20), std::slice::from_ref(&whole));
     let parts = fragments(whole.clone(), 300);
     assert!(parts.len() > 5);
@@ -605,7 +605,7 @@ fn read(
 ) {
     for _ in 0..much {
         let Some(message) =
-            stream.next().map(|response| response.into_message(&store.mvcc).unwrap())
+            stream.next().map(|response| response.into_message(&*store.mvcc).unwrap())
         else {
             return;
         };

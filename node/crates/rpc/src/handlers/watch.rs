@@ -212,7 +212,7 @@ async fn send_responses(
         if room.is_none() && direct.send_from_task(stream.mvcc(), &response).await {
             continue;
         }
-        let bytes = response.events_bytes(stream.mvcc());
+        let bytes = response.events_bytes(stream.mvcc().as_ref());
         let room = room.filter(|room| room.fits(bytes));
         let Some(room) = room.or_else(|| sender.try_room(bytes)) else {
             stream.put_back(response);
@@ -225,7 +225,7 @@ async fn send_responses(
         unconfirmed.check()?;
         let may_fragment = response.may_fragment();
         let message = response
-            .into_message(stream.mvcc())
+            .into_message(stream.mvcc().as_ref())
             .map_err(|error| Status::from(server::from_mvcc(&error)))?;
         failpoint!("beforeSendWatchResponse", await if !message.created && !message.canceled);
         let parts = if may_fragment {

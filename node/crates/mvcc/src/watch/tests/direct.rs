@@ -22,7 +22,12 @@ struct Socket {
 }
 
 impl Sink for Arc<Socket> {
-    fn send(&self, mvcc: &Mvcc, response: &Response, bytes_max: usize) -> Option<usize> {
+    fn send(
+        &self,
+        mvcc: &dyn PriorRecords,
+        response: &Response,
+        bytes_max: usize,
+    ) -> Option<usize> {
         let attempt = self.attempts.fetch_add(1, Ordering::Relaxed) + 1;
         response.send_encoded(mvcc, Default::default(), bytes_max, |parts| {
             // Lets the task overtake this thread, if the queue allows that.
@@ -74,7 +79,7 @@ impl Client {
     /// Sends the response that the task holds, or takes the next. Returns false if the task waits.
     fn step(&mut self) -> bool {
         if let Some(response) = self.held.take() {
-            let message = response.into_message(self.stream.mvcc()).unwrap();
+            let message = response.into_message(self.stream.mvcc().as_ref()).unwrap();
             self.socket.messages.lock().push(message);
             return true;
         }
@@ -213,14 +218,14 @@ fn the_parts_of_a_response_are_its_protobuf_encoding() {
             revision: 0,
         };
         let mut encoded = Vec::new();
-        let bytes = response.send_encoded(&mvcc, header, usize::MAX, |parts| {
+        let bytes = response.send_encoded(&*mvcc, header, usize::MAX, |parts| {
             encoded = parts.concat();
             true
         });
-        let mut message = response.clone().into_message(&mvcc).unwrap();
+        let mut message = response.clone().into_message(&*mvcc).unwrap();
         assert_eq!(bytes.is_none(), message.events.is_empty());
         let Some(bytes) = bytes else { continue };
-        let below = response.send_encoded(&mvcc, header, bytes - 1, |_| true);
+        let below = response.send_encoded(&*mvcc, header, bytes - 1, |_| true);
         assert_eq!((bytes, below), (encoded.len(), None));
         header.revision = revision(&message);
         message.header = Some(header);

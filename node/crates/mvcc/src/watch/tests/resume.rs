@@ -55,7 +55,7 @@ impl Client {
         if self.parts.is_empty()
             && let Some(response) = self.stream.next()
         {
-            let message = response.into_message(&store.mvcc).unwrap();
+            let message = response.into_message(&*store.mvcc).unwrap();
             let bytes_max = if self.create.fragment { MESSAGE_BYTES_MAX } else { usize::MAX };
             self.parts = fragments(message, bytes_max).into();
         }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use failpoint::failpoint;
 use mvcc::Mvcc;
-use mvcc::watch::{Response, Sink};
+use mvcc::watch::{PriorRecords, Response, Sink};
 
 use crate::context::Context;
 use crate::handlers::unconfirmed::Unconfirmed;
@@ -41,7 +41,12 @@ impl Direct {
 }
 
 impl Sink for Direct {
-    fn send(&self, mvcc: &Mvcc, response: &Response, bytes_max: usize) -> Option<usize> {
+    fn send(
+        &self,
+        store: &dyn PriorRecords,
+        response: &Response,
+        bytes_max: usize,
+    ) -> Option<usize> {
         failpoint!("beforeSendWatchResponse", is set => return None);
         let outlet = self.bypass.free_outlet()?;
         if !self.unconfirmed.is_checked() {
@@ -51,7 +56,7 @@ impl Sink for Direct {
         // A larger response may need fragments.
         let bytes_max = bytes_max.min(context.config.message_bytes_max().saturating_sub(1));
         let send = |parts: &[&[u8]]| outlet.try_send(parts);
-        let bytes = response.send_encoded(mvcc, context.header(0), bytes_max, send)?;
+        let bytes = response.send_encoded(store, context.header(0), bytes_max, send)?;
         let events = &context.member.stats.events;
         events.fetch_add(response.event_count() as u64, Ordering::Relaxed);
         Some(bytes)

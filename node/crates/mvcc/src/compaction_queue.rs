@@ -25,8 +25,8 @@
 
 use std::collections::VecDeque;
 
-use crate::compaction::Deletion;
-use crate::hash::Hashing;
+use crate::hash::{Hashing, KeyValueHash};
+use crate::obsolete::Obsolete;
 
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
@@ -37,16 +37,16 @@ pub(crate) struct Queue {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Scheduled {
+pub(crate) struct Scheduled {
     /// The revision of the compaction before it; -1 if there was none.
-    pub(super) previous: i64,
-    pub(super) revision: i64,
-    pub(super) stores_hash: bool,
+    pub(crate) previous: i64,
+    pub(crate) revision: i64,
+    pub(crate) stores_hash: bool,
 }
 
 /// The progress of the first compaction.
 #[derive(Debug, Default)]
-pub(super) enum Stage {
+pub(crate) enum Stage {
     #[default]
     NotBegun,
     Hashing(Hashing),
@@ -55,8 +55,38 @@ pub(super) enum Stage {
     Taken,
 }
 
+/// The part of a compaction after its hash.
+#[derive(Debug)]
+pub(crate) struct Deletion {
+    pub(crate) hash: KeyValueHash,
+    /// The first key of the next leaf of the index; `None` after the last leaf.
+    pub(crate) next: Option<Box<[u8]>>,
+    /// Records already removed from the index, but not yet from the backend.
+    pub(crate) to_delete: Obsolete,
+    pub(crate) removed: usize,
+    pub(crate) stale: usize,
+}
+
+impl From<Hashing> for Deletion {
+    fn from(hashing: Hashing) -> Self {
+        let mut deletion = Deletion {
+            hash: hashing.done(),
+            next: Some(Box::default()),
+            to_delete: Obsolete::default(),
+            removed: 0,
+            stale: 0,
+        };
+        // They join the same order as the others, because a stale tombstone may hide a stale put.
+        for record in hashing.into_stale() {
+            deletion.to_delete.push(record);
+            deletion.stale += 1;
+        }
+        deletion
+    }
+}
+
 impl Queue {
-    pub(super) fn push(&mut self, next: Scheduled) {
+    pub(crate) fn push(&mut self, next: Scheduled) {
         // The hash of a compaction starts at `previous`, so a gap would give a wrong hash.
         let last = self.scheduled.back();
         assert!(
@@ -66,21 +96,21 @@ impl Queue {
         self.scheduled.push_back(next);
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.scheduled.is_empty()
     }
 
-    pub(super) fn epoch(&self) -> u64 {
+    pub(crate) fn epoch(&self) -> u64 {
         self.epoch
     }
 
     /// Whether [`Queue::take_hashing`] would return work.
-    pub(super) fn needs_hashing(&self) -> bool {
+    pub(crate) fn needs_hashing(&self) -> bool {
         !self.is_empty() && matches!(self.stage, Stage::NotBegun | Stage::Hashing(_))
     }
 
     /// Takes out the unfinished hash of the first compaction, until [`Queue::put_back`].
-    pub(super) fn take_hashing(&mut self) -> Option<Hashing> {
+    pub(crate) fn take_hashing(&mut self) -> Option<Hashing> {
         let first = self.scheduled.front()?;
         match std::mem::replace(&mut self.stage, Stage::Taken) {
             Stage::NotBegun => Some(Hashing::of_compaction(first.previous, first.revision)),
@@ -94,7 +124,7 @@ impl Queue {
 
     /// Takes out the deletion of the first compaction if its hash is complete, until
     /// [`Queue::put_back`] or [`Queue::finish`].
-    pub(super) fn take_deletion(&mut self) -> Option<(Scheduled, Deletion)> {
+    pub(crate) fn take_deletion(&mut self) -> Option<(Scheduled, Deletion)> {
         let first = *self.scheduled.front()?;
         match std::mem::replace(&mut self.stage, Stage::Taken) {
             Stage::Deleting(deletion) => Some((first, deletion)),
@@ -105,13 +135,13 @@ impl Queue {
         }
     }
 
-    pub(super) fn put_back(&mut self, stage: Stage) {
+    pub(crate) fn put_back(&mut self, stage: Stage) {
         assert!(matches!(self.stage, Stage::Taken), "only work that was taken out is put back");
         self.stage = stage;
     }
 
     /// Removes the first compaction, whose deletion was taken out.
-    pub(super) fn finish(&mut self) {
+    pub(crate) fn finish(&mut self) {
         self.put_back(Stage::NotBegun);
         self.scheduled.pop_front();
     }
