@@ -19,8 +19,8 @@ use crate::freelist::{Allocator, Run};
 use crate::key::Key;
 use crate::node::{Child, Entry, Node};
 use crate::page::{BUCKET_HEADER_BYTES, ELEMENT_BUCKET, Page};
+use crate::page_writer::PageWriter;
 use crate::pages::{DEPTH_MAX, Pages};
-use crate::store::PageWriter;
 use crate::tree::{Root, RootEntry, Tree};
 
 /// A branch with this many changed children, as in a compaction, reads them ahead.

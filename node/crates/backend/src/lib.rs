@@ -36,6 +36,7 @@
 
 mod arrival;
 mod bucket;
+mod commit_record;
 mod committer;
 mod cow;
 mod cursor;
@@ -49,6 +50,7 @@ mod meta;
 mod node;
 mod open;
 mod page;
+mod page_writer;
 mod pages;
 mod passing;
 mod replaced;

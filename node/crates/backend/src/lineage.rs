@@ -7,16 +7,13 @@
 //!
 //! The file is never synced, and errors are ignored: outdated content only ends the lineage.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use parking_lot::Mutex;
 use platform::DiskFile;
 
+use crate::commit_record::fingerprint;
 use crate::page::read_u64;
-use crate::tree::Tree;
 use crate::{Backend, Committer};
-
-type Fingerprint = [u64; 5];
 
 /// The file: the ID, the number of free pages, and two fingerprints, all little-endian.
 const WORDS: usize = 12;
@@ -36,31 +33,6 @@ pub struct RecordedLineage {
     /// Whether the database has applied the same entries as at the last recorded commit. It then
     /// belongs to the lineage, or a tool such as `etcdutl defrag` has rewritten it since.
     pub has_same_entries: bool,
-}
-
-/// The last announced commit, and where it is written.
-#[derive(Debug, Default)]
-pub(crate) struct CommitRecord {
-    last: Mutex<(u64, [Fingerprint; 2])>,
-    file: OnceLock<(u64, Arc<dyn DiskFile>)>,
-}
-
-impl CommitRecord {
-    /// To be called before the meta page of `next` can be read from the database.
-    pub(crate) fn announce(&self, current: &Tree, next: &Tree, free_pages: u64) {
-        *self.last.lock() = (free_pages, [fingerprint(current), fingerprint(next)]);
-        self.write();
-    }
-
-    fn write(&self) {
-        let Some((id, file)) = self.file.get() else {
-            return;
-        };
-        let last = self.last.lock();
-        let words = [*id, last.0].into_iter().chain(last.1.into_iter().flatten());
-        let bytes: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
-        let _ = file.write_all_at(&bytes, 0);
-    }
 }
 
 impl Backend {
@@ -111,10 +83,4 @@ fn read_words(file: &dyn DiskFile) -> Option<[u64; WORDS]> {
     let mut bytes = [0; 8 * WORDS];
     file.read_exact_at(&mut bytes, 0).ok()?;
     Some(std::array::from_fn(|at| read_u64(&bytes, 8 * at).unwrap_or(0)))
-}
-
-fn fingerprint(tree: &Tree) -> Fingerprint {
-    let meta = tree.meta;
-    let applied = tree.applied;
-    [meta.txid, meta.root, meta.high_water, applied.index, applied.term]
 }

@@ -9,12 +9,12 @@ use failpoint::failpoint;
 use parking_lot::{Condvar, Mutex, RwLock};
 
 use crate::bucket::Bucket;
+use crate::commit_record::CommitRecord;
 use crate::layer::Layer;
-use crate::lineage::CommitRecord;
 use crate::snapshot::Snapshot;
 use crate::store::Store;
 use crate::tree::Tree;
-use crate::view::View;
+use crate::view::{Layers, View};
 use crate::{Applied, CONSISTENT_INDEX_KEY, Options, TERM_KEY};
 
 /// A handle for reading the database. Cheap to clone, for any thread.
@@ -115,14 +115,6 @@ impl Backend {
         self.shared.room.wait_while_for(&mut handover, full, timeout);
         self.has_room()
     }
-}
-
-/// The state for readers. It is replaced as a whole, so that they see each change exactly once.
-#[derive(Debug)]
-pub(crate) struct Layers {
-    pub(crate) pending: Arc<Layer>,
-    pub(crate) frozen: Option<Arc<Layer>>,
-    pub(crate) tree: Arc<Tree>,
 }
 
 #[derive(Debug)]

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use crate::Applied;
 use crate::error::Error;
 use crate::page::read_u64;
-use crate::shared::Layers;
 use crate::tree::Tree;
-use crate::view::View;
+use crate::view::{Layers, View};
 
 /// Copying this many bytes takes about 50 µs, for which a request on the same core may wait.
 const TURN_BYTES: usize = 64 << 10;

@@ -9,18 +9,16 @@ use bytes::Bytes;
 use platform::{Disk, DiskFile, Mapping};
 
 use crate::bucket::Bucket;
+use crate::commit_record::CommitRecord;
 use crate::cow::{BucketChanges, Change, Rewrite};
 use crate::error::{Damage, Error};
 use crate::freelist::{Allocator, PageSet, Run};
 use crate::layer::Layer;
-use crate::lineage::CommitRecord;
 use crate::meta::{Meta, NO_FREELIST};
+use crate::page_writer::PageWriter;
 use crate::pages::Pages;
 use crate::tree::Tree;
 use crate::{CONSISTENT_INDEX_KEY, Options, TERM_KEY};
-
-/// Maximum bytes of consecutive pages collected for one write. A larger buffer would not be faster.
-const WRITE_BYTES: usize = 1 << 20;
 
 /// Bytes that are locked in memory at a time. They may have to be read, which delays the next commit.
 const LOCK_STEP_BYTES: u64 = 32 << 20;
@@ -234,15 +232,13 @@ impl Store {
         self.release();
         let high_water_before = base.meta.high_water.max(self.unconfirmed_high_water);
         let allocator = Allocator::new(&mut self.free, high_water_before);
-        let writer = PageWriter {
-            path: &self.path,
-            file: &*self.file,
-            page_size: self.page_size,
-            growth_bytes: self.options.growth_bytes,
-            file_bytes: &mut self.file_bytes,
-            buffer: Vec::new(),
-            start: 0,
-        };
+        let writer = PageWriter::new(
+            &self.path,
+            &*self.file,
+            self.page_size,
+            self.options.growth_bytes,
+            &mut self.file_bytes,
+        );
         let mut rewrite = Rewrite::new(&base.pages, allocator, writer);
         let root = rewrite.run(base, batch);
         let Rewrite { allocator, freed, written, .. } = rewrite;
@@ -458,66 +454,5 @@ pub(crate) fn directory_of(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
-    }
-}
-
-/// Collects consecutive pages and writes them at once.
-#[derive(Debug)]
-pub(crate) struct PageWriter<'w> {
-    path: &'w Path,
-    file: &'w dyn DiskFile,
-    page_size: usize,
-    growth_bytes: u64,
-    file_bytes: &'w mut u64,
-    buffer: Vec<u8>,
-    /// The number of the first page in the buffer.
-    start: u64,
-}
-
-impl PageWriter<'_> {
-    /// Adds a page with its overflow pages; `fill` gets it zeroed.
-    pub(crate) fn page(&mut self, run: Run, fill: impl FnOnce(&mut [u8])) -> Result<(), Error> {
-        let at = self.buffer.len();
-        if at >= WRITE_BYTES || run.start != self.start + (at / self.page_size) as u64 {
-            self.flush()?;
-            self.start = run.start;
-        }
-        let at = self.buffer.len();
-        self.buffer.resize(at + run.len as usize * self.page_size, 0);
-        fill(&mut self.buffer[at..]);
-        Ok(())
-    }
-
-    pub(crate) fn flush(&mut self) -> Result<(), Error> {
-        if self.buffer.is_empty() {
-            return Ok(());
-        }
-        let offset = self.start * self.page_size as u64;
-        self.grow(offset + self.buffer.len() as u64)?;
-        let written = self.file.write_all_at(&self.buffer, offset);
-        self.start += (self.buffer.len() / self.page_size) as u64;
-        self.buffer.clear();
-        written.map_err(|source| Error::io(self.path, "write", source))
-    }
-
-    /// Allocates disk space before writing to it, so that a full disk is reported here and not by a
-    /// sync.
-    fn grow(&mut self, needed: u64) -> Result<(), Error> {
-        if needed <= *self.file_bytes {
-            return Ok(());
-        }
-        let from = *self.file_bytes;
-        let step = needed.next_multiple_of(self.growth_bytes.max(1));
-        let grown = self.file.allocate(from, step - from).or_else(|error| {
-            // There is no space for a whole step, but what is needed now may still fit.
-            if step == needed { Err(error) } else { self.file.allocate(from, needed - from) }
-        });
-        let len =
-            self.file.len().map_err(|source| Error::io(self.path, "get the size of", source))?;
-        *self.file_bytes = len;
-        match grown {
-            Ok(()) => Ok(()),
-            Err(source) => Err(Error::io(self.path, "extend", source)),
-        }
     }
 }

@@ -10,9 +10,8 @@ use crate::Applied;
 use crate::bucket::Bucket;
 use crate::cursor::Cursor;
 use crate::error::Error;
-use crate::layer::{Change, LayerWalk};
+use crate::layer::{Change, Layer, LayerWalk};
 use crate::page::LeafElement;
-use crate::shared::Layers;
 use crate::tree::Tree;
 
 /// Subtrees differ in size, which evens out among this many.
@@ -33,6 +32,14 @@ pub type Visit<'f> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'f;
 #[derive(Debug, Clone)]
 pub struct View {
     layers: Arc<Layers>,
+}
+
+/// The state for readers. It is replaced as a whole, so that they see each change exactly once.
+#[derive(Debug)]
+pub(crate) struct Layers {
+    pub(crate) pending: Arc<Layer>,
+    pub(crate) frozen: Option<Arc<Layer>>,
+    pub(crate) tree: Arc<Tree>,
 }
 
 impl View {

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use crate::Applied;
 use crate::bucket::Bucket;
 use crate::error::Error;
-use crate::shared::{Backend, Layers, Shared};
-use crate::view::{View, Visit};
+use crate::shared::{Backend, Shared};
+use crate::view::{Layers, View, Visit};
 
 /// The only writer of a database.
 #[derive(Debug)]
