@@ -47,6 +47,7 @@ mod sentences;
 mod service;
 mod status;
 mod store;
+mod template;
 mod tls;
 mod values;
 
@@ -58,15 +59,12 @@ pub use backup::{
     QuorateBackupStatus, Snapshot,
 };
 pub use cluster::{
-    AutoCompaction, Bootstrap, CompactionMode, DisruptionBudget, Expansion, Image, IssuerRef,
-    Membership, NetworkPolicy, Options, PodTemplate, PullPolicy, PullSecret, QuorateCluster,
-    QuorateClusterSpec, Retention, Storage, StorageType, Tls, WithoutTolerance,
+    Bootstrap, DisruptionBudget, Expansion, IssuerRef, Membership, NetworkPolicy, QuorateCluster,
+    QuorateClusterSpec, Retention, Storage, Tls, WithoutTolerance,
 };
 pub use conditions::{ConditionStatus, ConditionType, Reason, condition, is_true, set_condition};
 pub use extra_args::ExtraArg;
-pub use member::{
-    MemberStorage, MemberTemplate, QuorateMember, QuorateMemberSpec, QuorateMemberStatus, Transport,
-};
+pub use member::{QuorateMember, QuorateMemberSpec, QuorateMemberStatus};
 pub use migration::{
     EtcdMemberStatus, Migration, MigrationDestination, MigrationGoal, MigrationRecord,
     MigrationSource, MigrationStage, MigrationStatus, NewEtcdMember, RecordedEtcdMember, url_host,
@@ -82,6 +80,10 @@ pub use status::{
     Recovery, Replacement, Restored, Role, Target, Waiting,
 };
 pub use store::{Bucket, RestoreFrom, Store, StoreVolume};
+pub use template::{
+    AutoCompaction, CompactionMode, Image, MemberStorage, MemberTemplate, Options, PodTemplate,
+    PullPolicy, PullSecret, StorageType, Transport,
+};
 pub use tls::{CLIENTS_RESTARTED_ANNOTATION, LifetimeText, TlsStatus};
 pub use values::{DurationText, Error, MemberIdText, QuantityText, RetentionText};
 

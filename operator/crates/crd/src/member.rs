@@ -2,12 +2,11 @@
 //! volume claim has no owner.
 
 use kube::{CustomResource, KubeSchema};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{Image, Options, PodTemplate, StorageType};
 use crate::status::{Health, Role, Waiting};
-use crate::values::{MemberIdText, QuantityText};
+use crate::template::MemberTemplate;
+use crate::values::MemberIdText;
 use crate::{CLUSTER_NAME_MAX, Condition, Time};
 
 /// The desired state of a member. The operator writes it. To request the safe replacement of a member, delete its object.
@@ -94,106 +93,6 @@ pub struct QuorateMemberSpec {
 
     /// Part of the cluster's spec from which the Pod is created, as of the operator's last update of this member. If it changes, the operator replaces the Pod when that is safe.
     pub template: MemberTemplate,
-}
-
-/// Settings from which a member's Pod is created.
-#[derive(JsonSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct MemberTemplate {
-    /// Version of Quorate, the tag of the image.
-    #[schemars(length(max = 20))]
-    pub version: String,
-
-    /// The container image.
-    #[serde(default)]
-    pub image: Image,
-
-    /// Settings of the store.
-    #[serde(default)]
-    pub options: Options,
-
-    /// Additional settings of the Pod.
-    #[serde(default)]
-    pub pod_template: PodTemplate,
-
-    /// Settings of the volume that are part of the Pod.
-    #[serde(default)]
-    pub storage: MemberStorage,
-
-    /// Connections that the ports for clients and members accept.
-    #[serde(default)]
-    pub transport: Transport,
-
-    /// The key with which tokens are signed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub jwt: Option<crate::Jwt>,
-
-    /// The cluster version that the member holds during a migration.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 8))]
-    pub held_version: Option<String>,
-
-    /// Hosts of etcd members whose certificates the port for members accepts during a migration.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 256), inner(length(max = 2048)))]
-    pub etcd_peer_hosts: Vec<String>,
-}
-
-/// Settings of a member's volume that are part of its Pod.
-#[derive(JsonSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct MemberStorage {
-    /// Where the member keeps its data.
-    #[serde(rename = "type", default)]
-    pub kind: StorageType,
-
-    /// Size of a volume in memory.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub size_limit: Option<QuantityText>,
-
-    /// Whether an init container gives the volume to the member's user.
-    #[serde(default)]
-    pub set_owner: bool,
-}
-
-/// Connections that the ports of a member accept: Plain without TLS, TLS only, Mixed for both, or PeerTLS for both from clients and only TLS from members.
-#[derive(JsonSchema, Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Transport {
-    /// Without TLS.
-    #[default]
-    Plain,
-    /// Without and with TLS, on the same ports.
-    Mixed,
-    /// Like `Mixed` on the client port, and like `Tls` on the peer port.
-    #[serde(rename = "PeerTLS")]
-    PeerTls,
-    /// Only with TLS and a client certificate.
-    #[serde(rename = "TLS")]
-    Tls,
-}
-
-impl Transport {
-    pub const ALL: [Self; 4] = [Self::Plain, Self::Mixed, Self::PeerTls, Self::Tls];
-
-    /// Whether the peer port rejects connections without TLS.
-    pub fn requires_peer_tls(self) -> bool {
-        matches!(self, Self::PeerTls | Self::Tls)
-    }
-
-    /// Whether the member has certificates.
-    pub fn has_tls(self) -> bool {
-        self != Self::Plain
-    }
-
-    /// The name in the API.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Plain => "Plain",
-            Self::Mixed => "Mixed",
-            Self::PeerTls => "PeerTLS",
-            Self::Tls => "TLS",
-        }
-    }
 }
 
 /// The observed state of the member.

@@ -6,7 +6,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Health, MemberIdText, QuorateCluster, REPLICAS_MAX, Role, Store};
+use crate::{Health, MemberIdText, REPLICAS_MAX, Role, Store};
 
 /// Without a path, a user or a comma, because it becomes a part of flags.
 const URL: &str =
@@ -231,63 +231,6 @@ pub struct RecordedEtcdMember {
     #[serde(rename = "clientURLs")]
     #[schemars(length(max = 8), inner(length(max = 2048)))]
     pub client_urls: Vec<String>,
-}
-
-impl QuorateCluster {
-    /// `spec.migration.from`.
-    pub fn migration_source(&self) -> Option<&MigrationSource> {
-        self.spec.migration.as_ref()?.from.as_ref()
-    }
-
-    /// `status.migration`, unless the spec has no migration any more.
-    pub fn migration_status(&self) -> Option<&MigrationStatus> {
-        self.spec.migration.as_ref()?;
-        self.status.as_ref()?.migration.as_ref()
-    }
-
-    /// The record of `spec.migration`, and not that of an earlier one in the other direction.
-    pub fn migration_record(&self) -> Option<&MigrationRecord> {
-        let record = self.migration_status()?.record.as_ref();
-        record.filter(|record| record.to_etcd == self.migration_source().is_none())
-    }
-
-    /// The stage in [`Self::migration_record`].
-    pub fn migration_stage(&self) -> Option<MigrationStage> {
-        Some(self.migration_record()?.stage)
-    }
-
-    /// Whether members of etcd take part in the cluster, or are about to.
-    pub fn is_mixed(&self) -> bool {
-        matches!(
-            self.migration_stage(),
-            Some(MigrationStage::Reversible | MigrationStage::Irreversible)
-        )
-    }
-
-    /// The peer URLs of the etcd members that may connect to the members.
-    pub fn etcd_peer_urls(&self) -> Vec<&str> {
-        let Some(migration) = &self.spec.migration else {
-            return Vec::new();
-        };
-        let Some(to) = &migration.to else {
-            let members = self.migration_record().into_iter().flat_map(|record| &record.members);
-            let urls = members.flat_map(|member| &member.peer_urls);
-            return urls.map(String::as_str).collect();
-        };
-        let is_due = migration.until != MigrationGoal::Checked || self.is_mixed();
-        let members = to.members.iter().filter(|_| is_due);
-        members.map(|member| member.peer_url.as_str()).collect()
-    }
-
-    /// The Secret and the key with the password of root, if the operator and the Pods of backups have
-    /// no certificate of a user: without TLS, and until the users of a source were extended.
-    pub fn root_login(&self) -> Option<(&str, &str)> {
-        let auth = &self.spec.auth;
-        let has_users = self.auth_status().is_some_and(|auth| auth.observed_generation.is_some());
-        let logs_in = auth.allow_without_tls || self.migration_source().is_some() && !has_users;
-        let name = auth.root_password_secret_name.as_deref();
-        Some((name.filter(|_| logs_in)?, auth.root_password_key()))
-    }
 }
 
 /// The host of a URL, without the brackets of an IPv6 address.

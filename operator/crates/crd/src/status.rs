@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::auth::AuthStatus;
-use crate::member::MemberTemplate;
+use crate::template::MemberTemplate;
 use crate::values::MemberIdText;
 use crate::{Condition, Time};
 
