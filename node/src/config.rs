@@ -7,8 +7,6 @@
 pub(crate) mod diagnostics;
 pub(crate) mod log;
 pub(crate) mod member;
-pub(crate) mod urls;
-pub(crate) mod values;
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,12 +14,12 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use server::config::Requests;
 
-use crate::config::log::Log;
-use crate::config::urls::{Listen, Listeners};
-use crate::config::values::{or_default, positive};
 use crate::discover::{self, Discovery};
 use crate::flags::Given;
+use crate::log::Log;
 use crate::security::{self, Security};
+use crate::urls::{self, Listen, Listeners};
+use crate::values::{or_default, positive};
 
 /// The stages of `--v2-deprecation`. etcd accepts all of them and uses the first.
 const V2_DEPRECATION: [&str; 4] =

@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use discovery::{Own, service, srv};
 
-use crate::config::urls::check_url;
-use crate::config::values::or_default;
 use crate::flags::Given;
+use crate::urls::check_url;
+use crate::values::or_default;
 
 /// How a member finds the other members of its new cluster.
 #[derive(Debug)]

@@ -192,7 +192,7 @@ mod tests {
     use std::process::Command;
 
     use super::*;
-    use crate::config::log::Log;
+    use crate::log::Log;
 
     /// Tells the test that it is the child process, and how to end.
     const WAY: &str = "QUORATE_TEST_WAY_OUT";

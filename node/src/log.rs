@@ -11,6 +11,7 @@
 mod format;
 mod output;
 mod queue;
+mod rotation;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::Write as _;
@@ -28,7 +29,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use self::format::{Format, Line};
 use self::output::Output;
 use self::queue::Queue;
-use crate::config::log::Log;
+pub(crate) use self::rotation::Rotation;
 
 /// The process exits without its queued lines if no output accepts any for this long. An output
 /// that is slow gets only the last lines after the same time.
@@ -38,6 +39,19 @@ const LOG_EXIT_WAIT: Duration = Duration::from_secs(5);
 const FLUSH_POLL: Duration = Duration::from_millis(1);
 
 static QUEUES: OnceLock<Queues> = OnceLock::new();
+
+/// `--log-*`
+#[derive(Debug, Clone)]
+pub(crate) struct Log {
+    /// `--log-level`
+    pub level: String,
+    /// `--log-format=json`
+    pub json: bool,
+    /// `--log-outputs`
+    pub outputs: Vec<String>,
+    /// `--enable-log-rotation`, for the only file among the outputs.
+    pub rotation: Option<Rotation>,
+}
 
 struct Queues {
     /// Also exists if it is not in `--log-outputs`.

@@ -11,10 +11,11 @@ mod log;
 mod ports;
 mod process_limits;
 mod review;
-mod rotation;
 mod run;
 mod security;
 mod starting;
+mod urls;
+mod values;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -131,7 +132,7 @@ fn member(arguments: &[String]) -> ExitCode {
 /// Logs the configuration with etcd's message and keys.
 fn log_start(config: &config::Config) {
     let member = &config.member;
-    let urls = |listeners: &[config::urls::Listen]| -> Vec<String> {
+    let urls = |listeners: &[urls::Listen]| -> Vec<String> {
         listeners.iter().map(|listen| listen.url.clone()).collect()
     };
     tracing::info!(

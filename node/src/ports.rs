@@ -8,8 +8,8 @@ use rpc::Serves;
 use tls::{Acceptor, Address, Endpoint, Listener, Port, Protocols, Settings};
 
 use crate::config::Config;
-use crate::config::urls::Listen;
 use crate::security::Security;
+use crate::urls::Listen;
 
 /// The bound ports of a member, with their protocols.
 pub(crate) struct Ports {

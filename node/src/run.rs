@@ -21,12 +21,12 @@ use tls::Listener;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::config::Config;
-use crate::config::urls::Listeners;
 use crate::discover::{self, Discovery};
 use crate::exit::Signals;
 use crate::ports::{self, Ports};
 use crate::process_limits;
 use crate::starting::Starting;
+use crate::urls::Listeners;
 
 /// How long a stopping member waits for open requests and their responses: as long as etcd does with
 /// the default election timeout.

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 use tls::{AllowedNames, CipherSuites, KeyPairFiles, Settings, Version, Versions};
 
-use crate::config::urls::{Listen, url_host};
 use crate::flags::Given;
+use crate::urls::{Listen, url_host};
 
 /// The TLS settings of one port.
 #[derive(Debug, Clone, Default)]

@@ -6,20 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::flags::Given;
 use crate::journal;
-use crate::rotation::Rotation;
-
-/// `--log-*`
-#[derive(Debug, Clone)]
-pub(crate) struct Log {
-    /// `--log-level`
-    pub level: String,
-    /// `--log-format=json`
-    pub json: bool,
-    /// `--log-outputs`
-    pub outputs: Vec<String>,
-    /// `--enable-log-rotation`, for the only file among the outputs.
-    pub rotation: Option<Rotation>,
-}
+use crate::log::{Log, Rotation};
 
 /// `--log-*` and `--logger`
 pub(super) fn settings(given: &Given, warn: &mut Vec<String>) -> Result<Log> {

@@ -14,11 +14,11 @@ use server::config::{
 };
 use tls::{Connector, Protocols};
 
-use crate::config::urls::{self, Advertised};
-use crate::config::values::{or_default, positive};
 use crate::discover::Discovery;
 use crate::flags::{self, Given, parse_bool, parse_duration};
 use crate::security::Security;
+use crate::urls::{self, Advertised};
+use crate::values::{or_default, positive};
 
 /// The longest election timeout that etcd accepts, in milliseconds (embed `maxElectionMs`).
 const ELECTION_MS_MAX: i64 = 50_000;

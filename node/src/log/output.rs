@@ -12,8 +12,8 @@ use anyhow::{Context as _, Result};
 
 use super::format::{Format, Line};
 use super::queue::Queue;
+use super::rotation::{RotatedFile, Rotation};
 use crate::journal::{self, Journal};
-use crate::rotation::{RotatedFile, Rotation};
 
 /// The pause before the next write to a full pipe that the parent has made non-blocking.
 const FULL_PAUSE: Duration = Duration::from_millis(10);

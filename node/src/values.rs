@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow};
 use crate::flags::Given;
 
 /// The value of a flag that must not be negative.
-pub(super) fn positive(given: &Given, flag: &'static str) -> Result<u64> {
+pub(crate) fn positive(given: &Given, flag: &'static str) -> Result<u64> {
     let value = given.int(flag);
     u64::try_from(value)
         .map_err(|_| anyhow!("invalid value \"{value}\" for flag --{flag}: expected 0 or more"))

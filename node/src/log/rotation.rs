@@ -192,7 +192,7 @@ fn inherit(file: &File, from: &Metadata) {
 }
 
 fn report(action: &str, path: &Path, error: &io::Error) {
-    crate::log::to_stderr(&format!(
+    super::to_stderr(&format!(
         "quorate: cannot {action} {}: {error}; --enable-log-rotation needs free space and write access to the file and its directory",
         path.display()
     ));

@@ -34,13 +34,13 @@ pub(crate) struct Listen {
 }
 
 /// The URLs under which others reach this member.
-pub(super) struct Advertised {
+pub(crate) struct Advertised {
     pub peer: Vec<String>,
     pub client: Vec<String>,
 }
 
 /// `--listen-*-urls`
-pub(super) fn listeners(given: &Given) -> Result<Listeners> {
+pub(crate) fn listeners(given: &Given) -> Result<Listeners> {
     let peer = listeners_of(given, "listen-peer-urls")?;
     let client = listeners_of(given, "listen-client-urls")?;
     let http = listeners_of(given, "listen-client-http-urls")?;
@@ -60,7 +60,7 @@ pub(super) fn listeners(given: &Given) -> Result<Listeners> {
 }
 
 /// `--initial-advertise-peer-urls` and `--advertise-client-urls`
-pub(super) fn advertised(given: &Given, listeners: &Listeners) -> Result<Advertised> {
+pub(crate) fn advertised(given: &Given, listeners: &Listeners) -> Result<Advertised> {
     let peer = urls(given, "initial-advertise-peer-urls")?;
     let peer = if is_listed(given, &peer) {
         peer
@@ -91,7 +91,7 @@ pub(super) fn advertised(given: &Given, listeners: &Listeners) -> Result<Adverti
 }
 
 /// Parses `--initial-cluster` into names and peer URLs.
-pub(super) fn initial_cluster(text: &str) -> Result<Vec<(String, String)>> {
+pub(crate) fn initial_cluster(text: &str) -> Result<Vec<(String, String)>> {
     let mut members = Vec::new();
     for part in flags::split_list(text) {
         let (name, url) = part.split_once('=').ok_or_else(|| {
