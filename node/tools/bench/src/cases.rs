@@ -15,26 +15,19 @@ use client::framed;
 use connect::Variables;
 use serde_json::json;
 
+use crate::common::{Common, Ready, VALUE_BYTES_MAX};
 use crate::kubernetes::{self, Kubernetes};
 use crate::load::{self, Access, Call, Outcome, Plan, Workload};
+use crate::methods::{GRANT, PUT, RANGE, TXN};
+use crate::random::{Random, value};
 use crate::watch::{self, WatchLatency};
 use crate::{gateway, lock};
 
-pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
-pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 const RANGE_STREAM: &str = "/etcdserverpb.KV/RangeStream";
-pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-pub(crate) const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 
 /// The same TTL as in etcd's tool.
 const LEASE_TTL_S: i64 = 100;
-
-/// More connections or clients are more than one thread can drive.
-const CONNS_MAX: usize = 20_000;
-const CLIENTS_MAX: usize = 1_000_000;
-/// Above etcd's default request limit of 1.5 MiB, so that its error can be tested.
-pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Case {
@@ -52,25 +45,6 @@ pub(crate) enum Case {
     Lock(Lock),
     /// The writes, reads and watches of three Kubernetes API servers, on keys under /bench/
     Kubernetes(Kubernetes),
-}
-
-/// Called when a case has created its keys and watchers, before its load starts.
-pub(crate) type Ready<'a> = &'a mut dyn FnMut() -> Result<()>;
-
-/// Flags of every case, named as in etcd's tool.
-#[derive(Debug, Args)]
-pub(crate) struct Common {
-    /// Number of connections, distributed over the endpoints
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = number(1..=CONNS_MAX))]
-    conns: usize,
-    /// Number of clients, each with one request in flight
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = number(1..=CLIENTS_MAX))]
-    clients: usize,
-    /// Print the result as a JSON object
-    #[arg(long)]
-    pub(crate) json: bool,
-    #[command(flatten)]
-    connect: connect::Flags,
 }
 
 #[derive(Debug, Args)]
@@ -368,12 +342,6 @@ fn keep_alive(plan: &Plan, show: bool) -> Result<Outcome> {
     load::run(plan, workload, show)
 }
 
-/// A value of random bytes, the same in every run.
-pub(crate) fn value(size: usize) -> Bytes {
-    let mut random = Random::new();
-    (0..size).map(|_| random.next() as u8).collect()
-}
-
 /// Keys as etcd's tool creates them: a number below `space` as Go's signed varint, padded with
 /// zeros to `size`.
 struct Keys {
@@ -415,33 +383,6 @@ fn varint(number: u64) -> Vec<u8> {
     bytes
 }
 
-/// A random number generator (splitmix64) with a fixed seed, so that all runs send the same
-/// requests.
-pub(crate) struct Random(u64);
-
-impl Random {
-    pub(crate) fn new() -> Self {
-        Self(0x5851_f42d_4c95_7f2d)
-    }
-
-    pub(crate) fn seeded(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    /// A number in `0.0..1.0`.
-    pub(crate) fn fraction(&mut self) -> f64 {
-        (self.next() >> 11) as f64 / (1_u64 << 53) as f64
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -456,12 +397,5 @@ mod tests {
         }
         let keys = Keys { size: 8, space: 100 };
         assert_eq!(keys.key(164), [128, 1, 0, 0, 0, 0, 0, 0]);
-    }
-
-    #[test]
-    fn random_fractions_have_a_mean_of_one_half() {
-        let mut random = Random::new();
-        let mean = (0..10_000).map(|_| random.fraction()).sum::<f64>() / 10_000.0;
-        assert!((0.48..0.52).contains(&mean), "{mean}");
     }
 }

@@ -35,8 +35,8 @@ use clap::Args;
 use clap::builder::PossibleValue;
 use local::cluster::{self, Cluster, Options};
 
-use crate::cases;
 use crate::load::{self, Access, Outcome};
+use crate::methods::PUT;
 use control_plane::ControlPlane;
 use measure::{Memory, Sample, Usage};
 use mode::{Mode, Setup};
@@ -484,7 +484,7 @@ fn put_key(endpoints: &[String], access: &Access, key: &'static str) -> Result<(
     };
     load::runtime()?.block_on(async {
         let mut connection = load::connect(endpoints, access, 1).await?.remove(0);
-        let _: PutResponse = connection.unary(cases::PUT, &put).await?;
+        let _: PutResponse = connection.unary(PUT, &put).await?;
         Ok(())
     })
 }

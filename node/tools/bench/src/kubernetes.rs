@@ -29,8 +29,9 @@ use http::HeaderValue;
 use prost::Message;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-use crate::cases::{Common, RANGE, Ready, TXN};
+use crate::common::{Common, Ready};
 use crate::load::{self, Access, Outcome, Plan};
+use crate::methods::{RANGE, TXN};
 use crate::proc;
 use crate::progress::Progress;
 use crate::watch::WATCH;

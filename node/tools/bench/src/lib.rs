@@ -36,13 +36,16 @@
 #![forbid(unsafe_code)]
 
 mod cases;
+mod common;
 mod compare;
 mod gateway;
 mod kubernetes;
 mod load;
 mod lock;
+mod methods;
 mod proc;
 mod progress;
+mod random;
 mod report;
 mod size;
 mod watch;

@@ -8,8 +8,8 @@ use api::v3lockpb::{LockRequest, UnlockRequest};
 use bytes::Bytes;
 use client::{Error, framed};
 
-use crate::cases::GRANT;
 use crate::load::{self, Client, Done, Handle, Outcome, Plan, SharedConnection};
+use crate::methods::GRANT;
 
 const METHODS: [&str; 2] = ["/v3lockpb.Lock/Lock", "/v3lockpb.Lock/Unlock"];
 const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";

@@ -17,10 +17,11 @@ use futures::future::try_join_all;
 use prost::Message as _;
 use tokio::sync::Notify;
 
-use crate::cases::{self, Common, Ready};
+use crate::common::{Common, Ready, VALUE_BYTES_MAX};
 use crate::load::{self, Outcome, Plan};
-use crate::proc;
+use crate::methods::PUT;
 use crate::progress::Progress;
+use crate::{proc, random};
 
 #[derive(Debug, Args)]
 pub(crate) struct WatchLatency {
@@ -37,10 +38,10 @@ pub(crate) struct WatchLatency {
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = number(1..=PUTS_MAX))]
     put_rate: usize,
     /// Size of the key
-    #[arg(long, value_name = "BYTES", default_value_t = 32, value_parser = number(0..=cases::VALUE_BYTES_MAX))]
+    #[arg(long, value_name = "BYTES", default_value_t = 32, value_parser = number(0..=VALUE_BYTES_MAX))]
     key_size: usize,
     /// Size of each value
-    #[arg(long, value_name = "BYTES", default_value_t = 32, value_parser = number(0..=cases::VALUE_BYTES_MAX))]
+    #[arg(long, value_name = "BYTES", default_value_t = 32, value_parser = number(0..=VALUE_BYTES_MAX))]
     val_size: usize,
     /// Request the previous key-value pair in events
     #[arg(long)]
@@ -53,7 +54,6 @@ const WATCHERS_MAX: usize = 1_000_000;
 const PUTS_MAX: usize = 1_000_000_000;
 
 pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
-const PUT: &str = "/etcdserverpb.KV/Put";
 
 /// The case fails if an event is missing at this time after the last put.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -75,13 +75,13 @@ pub(crate) fn run(
     let puts = flags.put_total;
     let rate = flags.put_rate;
     let create = WatchCreateRequest {
-        key: cases::value(flags.key_size),
+        key: random::value(flags.key_size),
         prev_kv: flags.prevkv,
         ..Default::default()
     };
     let put = PutRequest {
         key: create.key.clone(),
-        value: cases::value(flags.val_size),
+        value: random::value(flags.val_size),
         ..Default::default()
     };
     load::runtime()?.block_on(async {

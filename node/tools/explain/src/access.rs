@@ -5,9 +5,10 @@ use connect::{Cause, Failure};
 use serde_json::{Value, json};
 
 use crate::findings::{self, Finding, Severity};
-use crate::poll::{Unanswered, gauge};
+use crate::format::{bytes, columns};
+use crate::glimpse::Glimpse;
+use crate::poll::Unanswered;
 use crate::report::{Cluster, Report};
-use crate::text::{bytes, columns};
 
 /// What the queries have shown about the command's own access.
 #[derive(Debug, Default)]
@@ -15,32 +16,6 @@ pub(crate) struct Access {
     pub(crate) unanswered: Vec<Unanswered>,
     pub(crate) login_failure: Option<Failure>,
     pub(crate) lacks_root: bool,
-}
-
-/// What the metrics of a member show to everybody.
-#[derive(Clone, Debug)]
-pub(crate) struct Glimpse {
-    member: u64,
-    has_leader: bool,
-    is_leader: bool,
-    applied: i64,
-    database_bytes: i64,
-    quota_bytes: i64,
-}
-
-impl Glimpse {
-    /// `None` if the text is not the metrics of a member.
-    pub(crate) fn of(metrics: &str) -> Option<Glimpse> {
-        let (_, rest) = metrics.split_once("\netcd_server_id{server_id=\"")?;
-        Some(Glimpse {
-            member: u64::from_str_radix(rest.split_once('"')?.0, 16).ok()?,
-            has_leader: gauge(metrics, "etcd_server_has_leader") > 0,
-            is_leader: gauge(metrics, "etcd_server_is_leader") > 0,
-            applied: gauge(metrics, "etcd_server_proposals_applied_total"),
-            database_bytes: gauge(metrics, "etcd_mvcc_db_total_size_in_bytes"),
-            quota_bytes: gauge(metrics, "etcd_server_quota_backend_bytes"),
-        })
-    }
 }
 
 /// Corrects a report in which these endpoints count as dead.

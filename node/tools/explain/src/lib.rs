@@ -23,6 +23,8 @@
 
 mod access;
 mod findings;
+mod format;
+mod glimpse;
 mod json;
 mod login;
 mod observed;
@@ -42,9 +44,9 @@ use clap::Parser;
 use connect::{Defaults, Session, Target, Variables};
 use platform::{Disk, RealDisk};
 
+pub use format::{bytes, columns};
 pub use observed::{Alarm, Answer, Listed, Program};
 pub use poll::{Unanswered, poll};
-pub use text::{bytes, columns};
 
 /// The timeouts without a flag or a variable.
 pub const DEFAULTS: Defaults = Defaults::with_timeout(Duration::from_secs(2));

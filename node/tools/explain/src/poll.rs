@@ -9,7 +9,7 @@ use client::{Error, Page};
 use connect::{Cause, Failure, Target, within};
 use tokio::task::JoinSet;
 
-use crate::access::Glimpse;
+use crate::glimpse::{Glimpse, gauge};
 use crate::observed::{Alarm, Answer, Listed, PolledEndpoint, Program};
 
 /// Limit for endpoints from member lists, which are data from the network.
@@ -238,13 +238,6 @@ fn program(metrics: &str) -> Program {
         (false, true) => Program::Etcd,
         _ => Program::Unknown,
     }
-}
-
-/// The value of a metric without labels; zero if it is missing.
-pub(crate) fn gauge(metrics: &str, name: &str) -> i64 {
-    let mut lines = metrics.lines();
-    let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    value.and_then(|value| value.parse::<f64>().ok()).unwrap_or(0.0) as i64
 }
 
 fn connected(metrics: &str) -> BTreeMap<u64, bool> {

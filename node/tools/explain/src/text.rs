@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use quorum::{Answer, Health, Step, Verdict};
 
+use crate::format::{bytes, columns};
 use crate::observed::{Disk, Found, Listed, Program};
 use crate::report::{Cluster, Member, Report};
 
@@ -118,19 +119,6 @@ fn row(member: &Member) -> [String; 11] {
         of(member.behind.map(|behind| behind.to_string())),
         of(answer.map(|answer| bytes(u64::try_from(answer.database_bytes).unwrap_or(0)))),
     ]
-}
-
-/// Writes a table whose columns are two spaces apart.
-pub fn columns<const N: usize>(rows: &[[String; N]], text: &mut String) {
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
-    for row in rows {
-        let mut line = String::from("  ");
-        for (column, cell) in row.iter().enumerate() {
-            let width = width(column).unwrap_or(0);
-            let _ = write!(line, "{cell:<width$}  ");
-        }
-        let _ = writeln!(text, "{}", line.trim_end());
-    }
 }
 
 fn memberships(cluster: &Cluster, text: &mut String) {
@@ -259,13 +247,4 @@ fn listed(member: &Listed) -> String {
 
 fn role(member: &Listed) -> &'static str {
     if member.is_learner { "learner" } else { "voter" }
-}
-
-/// Formats a number of bytes with a decimal unit.
-pub fn bytes(bytes: u64) -> String {
-    match bytes {
-        0..1_000_000 => format!("{:.0} kB", bytes as f64 / 1e3),
-        1_000_000..1_000_000_000 => format!("{:.1} MB", bytes as f64 / 1e6),
-        _ => format!("{:.1} GB", bytes as f64 / 1e9),
-    }
 }

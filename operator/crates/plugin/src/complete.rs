@@ -12,7 +12,8 @@ use clap::CommandFactory as _;
 use crd::Role;
 
 use crate::backup::{BACKUPS, SCHEDULES};
-use crate::flags::{KubectlFlags, Plugin, Shell};
+use crate::commands::{Plugin, Shell};
+use crate::flags::KubectlFlags;
 use crate::kubectl::Kubectl;
 use crate::print;
 

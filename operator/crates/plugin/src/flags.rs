@@ -1,52 +1,6 @@
-//! The command line, in the form of kubectl's: `-n`, `-A`, `-o json`, flags before or after the command.
+//! The flags that several commands share, and those of `status`, `explain`, `promote` and `recover`.
 
-use clap::{Args, Parser, Subcommand};
-
-/// Inspects and repairs QuorateCluster objects.
-#[derive(Debug, Parser)]
-#[command(
-    name = "kubectl-quorate",
-    bin_name = "kubectl quorate",
-    version,
-    args_override_self = true,
-    after_help = "`kubectl quorate COMMAND --help` lists the flags of a command."
-)]
-pub(crate) struct Plugin {
-    #[command(subcommand)]
-    pub command: Option<Command>,
-}
-
-/// The subcommands of `kubectl quorate`.
-#[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    /// Show members, quorum, the current operation and what it waits for; reads only the API server
-    Status(Status),
-    /// Show what the members report, what is wrong and what to do: runs `quorate explain` in a member's Pod
-    Explain(Explain),
-    /// Print the address of a read-only web page about the cluster, and serve it until Ctrl-C
-    Console(crate::console::Flags),
-    /// Promote a learner if the leader's check allows it; the operator does this automatically
-    Promote(Promote),
-    /// Recover from a permanent loss of the quorum with the data of one surviving member
-    Recover(Recover),
-    /// Back up a cluster now, with the settings of its schedule, and show the progress
-    Backup(crate::backup::Flags),
-    /// Create a new cluster from a backup or from a point in time, and show the progress
-    Restore(crate::restore::Flags),
-    /// Show the progress of a migration from or to etcd, or take its next step
-    Migrate(crate::migrate::Flags),
-    /// List the volume claims that deleted clusters and removed members have left
-    Claims(crate::claims::Flags),
-    /// Print a completion script for `kubectl-quorate`; kubectl itself completes `kubectl quorate`
-    Completion { shell: Shell },
-}
-
-#[derive(Debug, Clone, Copy, clap::ValueEnum)]
-pub(crate) enum Shell {
-    Bash,
-    Zsh,
-    Fish,
-}
+use clap::Args;
 
 #[derive(Debug, Args)]
 pub(crate) struct Status {

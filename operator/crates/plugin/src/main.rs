@@ -23,6 +23,7 @@
 
 mod backup;
 mod claims;
+mod commands;
 mod complete;
 mod console;
 mod flags;
@@ -44,7 +45,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::CommandFactory as _;
 
-use crate::flags::{Command, Plugin};
+use crate::commands::{Command, Plugin};
 use crate::kubectl::KubectlError;
 
 fn main() -> ExitCode {

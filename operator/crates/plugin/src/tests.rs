@@ -10,7 +10,7 @@ use k8s_openapi::jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::flags::{Command, Plugin};
+use crate::commands::{Command, Plugin};
 use crate::kubectl::{Cluster, Member};
 use crate::query::Report;
 use crate::recover::{self, Progress};

@@ -12,8 +12,8 @@ use local::cluster::{Member, free_block};
 use rcgen::{KeyPair, PublicKeyData as _};
 use serde_json::json;
 
-use crate::cases::RANGE;
 use crate::load::{self, Access};
+use crate::methods::RANGE;
 
 const API_SERVER: &str = "kube-apiserver";
 const CONTROLLER_MANAGER: &str = "kube-controller-manager";

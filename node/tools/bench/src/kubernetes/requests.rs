@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Request};
 
 use super::traffic::{Object, RESOURCES};
-use crate::cases::Random;
+use crate::random::Random;
 
 /// An API server gives a write 34 seconds.
 const TIMEOUT_US: u64 = 34_000_000;

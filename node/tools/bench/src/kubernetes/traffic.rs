@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cases::Random;
+use crate::random::Random;
 
 /// A type of object. An API server has one connection and one watch for each.
 #[derive(Debug)]

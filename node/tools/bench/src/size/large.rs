@@ -9,9 +9,9 @@ use client::framed;
 use super::backup::Backup;
 use super::store::{self, PUT, Store, TXN_OPERATIONS};
 use super::{Figure, Flags, Goal, HEARTBEAT_MS};
-use crate::cases::{self, Random};
 use crate::compare::Side;
 use crate::kubernetes;
+use crate::random::{self, Random};
 
 /// Single puts before each stop, so that the log ends as that of a real member does.
 const UPDATES: u64 = 25_000;
@@ -60,7 +60,7 @@ pub(super) fn starts(store: &mut Store, flags: &Flags) -> Result<[Figure; 4]> {
 }
 
 fn update(store: &Store, flags: &Flags) -> Result<()> {
-    let value = cases::value(flags.val_size);
+    let value = random::value(flags.val_size);
     let mut random = Random::new();
     store.load(PUT, UPDATES.min(flags.keys), 100, &mut |_| {
         framed(&store::put(random.next() % flags.keys, &value, 0))

@@ -11,8 +11,8 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::store::{self, POLL, PREFIX, PREFIX_END, PUT, Store};
 use super::{Figure, Goal, HEARTBEAT_MS};
-use crate::cases::RANGE;
 use crate::load::{self, Access};
+use crate::methods::RANGE;
 use crate::watch::WATCH;
 
 type Case = fn(&Store, u64) -> Result<[Figure; 3]>;

@@ -13,10 +13,10 @@ use local::cluster::{Cluster, Member, Options, free_block};
 use prost::Message;
 
 use super::Flags;
-use crate::cases::{self, RANGE, TXN};
 use crate::compare::{Side, TemporaryDir};
 use crate::load::{self, Access, Call, Plan, Workload};
-use crate::proc;
+use crate::methods::{RANGE, TXN};
+use crate::{proc, random};
 
 pub(super) const PUT: &str = "/etcdserverpb.KV/Put";
 pub(super) const PREFIX: &str = "/bench/size/objects/";
@@ -87,7 +87,7 @@ impl Store {
 
     /// Writes the keys with the numbers below `keys`.
     pub(super) fn fill(&self, keys: u64, value_bytes: usize, lease: i64) -> Result<()> {
-        let value = cases::value(value_bytes);
+        let value = random::value(value_bytes);
         let at_once = (TXN_BYTES / value_bytes.max(1)).min(TXN_OPERATIONS);
         self.in_transactions(keys, at_once as u64, &|number| {
             pb::request_op::Request::RequestPut(put(number, &value, lease))
