@@ -7,20 +7,11 @@ use backend::{View, Writer};
 use parking_lot::RwLock;
 use raftpb::ConfState;
 
-use crate::{Error, Member, MemberId, Version, cluster_id, member_id, store};
+use crate::{DowngradeInfo, Error, Member, MemberId, Version, cluster_id, member_id, store};
 
 /// Default maximum number of learners (`--max-learners`). Each learner costs the leader a snapshot
 /// and another copy of the log, so etcd allows only one.
 pub const LEARNERS_MAX_DEFAULT: usize = 1;
-
-/// The state of a downgrade of the cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DowngradeInfo {
-    /// The target version, for example `"3.6.0"`; empty if there is no downgrade.
-    pub target_version: String,
-    /// Whether members of the target version may join.
-    pub enabled: bool,
-}
 
 /// The members of a cluster, its version and its downgrade state.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -43,14 +43,14 @@ mod version;
 
 pub use bootstrap::{adopt_ids, bootstrap_entries};
 pub use change::{Applied, Change, update_conf_state};
-pub use cluster::{Cluster, DowngradeInfo, LEARNERS_MAX_DEFAULT, Membership};
+pub use cluster::{Cluster, LEARNERS_MAX_DEFAULT, Membership};
 pub use force_new_cluster::{ForcedLog, Log, Uncommitted, force_new_cluster};
 pub use member::{cluster_id, is_started, member_id, new_member};
 pub use raftpb::MemberId;
 pub use raftpb::conf::Member;
 pub use reconcile::{History, Reconciled};
 pub use url::{format_initial_cluster, parse_initial_cluster, parse_urls};
-pub use version::Version;
+pub use version::{DowngradeInfo, Version};
 
 /// Errors of the membership.
 ///

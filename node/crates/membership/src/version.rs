@@ -21,6 +21,15 @@ pub struct Version {
     pub metadata: String,
 }
 
+/// The state of a downgrade of the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DowngradeInfo {
+    /// The target version, for example `"3.6.0"`; empty if there is no downgrade.
+    pub target_version: String,
+    /// Whether members of the target version may join.
+    pub enabled: bool,
+}
+
 impl Version {
     /// `major.minor.0`.
     #[must_use]

@@ -39,6 +39,7 @@
 pub mod etcd;
 mod fault;
 mod health;
+mod majority;
 mod rule;
 #[cfg(test)]
 mod table;
@@ -50,7 +51,8 @@ pub use fault::{
     DATABASE_STALL_MIN, DISK_TEST_TIME_MAX, Fault, LOG_STALL_MIN, TEST_DISKS_METADATA, is_own_error,
 };
 pub use health::{HEALTH_INTERVAL, Health, LEARNER_INTERVAL, UnhealthyReason, interval};
-pub use rule::{check_step, need};
+pub use majority::need;
+pub use rule::check_step;
 pub use verdict::{Advice, Answer, Arithmetic, Reason, Verdict, Warning};
 
 /// The ID of a member. `Display` writes lower-case hexadecimal without padding, as etcd does.

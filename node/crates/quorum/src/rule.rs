@@ -4,16 +4,6 @@ use crate::etcd::{self, Refusal};
 use crate::verdict::{Advice, Answer, Arithmetic, Reason, Verdict, Warning};
 use crate::{Health, Member, MemberId, Policy, Role, Rule, Step, View};
 
-/// Returns the number of healthy voters that a configuration needs to elect a leader and to commit.
-pub fn need(voters: usize) -> usize {
-    voters / 2 + 1
-}
-
-/// Returns the healthy voters whose crash would leave fewer healthy voters than needed.
-pub(crate) fn fatal(voters: usize, healthy: &[MemberId]) -> Vec<MemberId> {
-    if healthy.len() <= need(voters) { healthy.to_vec() } else { Vec::new() }
-}
-
 /// Checks a step.
 ///
 /// The caller must use the verdict at once, since the state may change: a leader calls this

@@ -3,7 +3,7 @@
 use std::fmt::{Display, Formatter, Result};
 
 use crate::etcd::Refusal;
-use crate::rule::{fatal, need};
+use crate::majority::{fatal, need};
 use crate::{MemberId, Step, UnhealthyReason};
 
 /// The result for one step. `Display` writes it as one line of text.

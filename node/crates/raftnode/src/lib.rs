@@ -78,13 +78,13 @@ mod turn;
 mod writes;
 
 pub use admit::{Refusal, check_snapshot};
-pub use log::LOG_BYTES_MAX;
+pub use log::{Fetch, LOG_BYTES_MAX};
 pub use node::RaftNode;
 pub use status::{MemberStatus, Replication, Role, Status};
 pub use turn::{
-    ConfChangeChecker, ConfResult, Config, DropReason, Dropped, Effects, Fetch, Fetched, Inputs,
-    Payload, Persist, PersistNumber, Proposal, ReadFailure, ReadResult, Recovered, Refused,
-    SnapshotReady, SnapshotSent, SoftState, Stop,
+    ConfChangeChecker, ConfResult, Config, DropReason, Dropped, Effects, Fetched, Inputs, Payload,
+    Persist, PersistNumber, Proposal, ReadFailure, ReadResult, Recovered, Refused, SnapshotReady,
+    SnapshotSent, SoftState, Stop,
 };
 
 /// Size limit of the entries in one MsgApp, and of the proposals in one step (etcd's

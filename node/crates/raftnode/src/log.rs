@@ -20,8 +20,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use crate::turn::Fetch;
-
 /// Default limit for the applied entries that stay in memory although no connected follower needs
 /// them. A follower that reconnects after a short time then gets its entries without a disk read.
 pub const LOG_BYTES_MAX: u64 = 8 << 20;
@@ -39,6 +37,16 @@ const FETCH_WAITERS_MAX: usize = 8;
 
 /// Memory used by an entry in addition to its data.
 const ENTRY_OVERHEAD_BYTES: u64 = 96;
+
+/// A range of the log that is no longer in memory, to read from the WAL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fetch {
+    pub from: u64,
+    /// The index after the last entry.
+    pub to: u64,
+    /// The limit for the result, which has at least one entry.
+    pub max_bytes: u64,
+}
 
 /// The entries from `first` up to the next run have this term.
 #[derive(Debug, Clone, Copy)]

@@ -5,6 +5,7 @@ use platform::Rng;
 use raftpb::{ConfChange, ConfState, Entry, HardState, MemberId, Message, Snapshot};
 
 use crate::Refusal;
+use crate::log::Fetch;
 use crate::status::{Role, Status};
 
 /// Identifies a write: returned in [`Persist`] and passed back in [`Inputs::persisted`].
@@ -409,16 +410,6 @@ pub struct SoftState {
     pub leader: Option<MemberId>,
     pub role: Role,
     pub term: u64,
-}
-
-/// A range of the log that is no longer in memory, to read from the WAL.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Fetch {
-    pub from: u64,
-    /// The index after the last entry.
-    pub to: u64,
-    /// The limit for the result, which has at least one entry.
-    pub max_bytes: u64,
 }
 
 /// A message that the admission check has rejected.

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::port::Endpoint;
+use crate::endpoint::Endpoint;
 
 /// Unfinished handshakes of one port. Each needs up to about 40 KiB and a file descriptor. A client
 /// that needs 100 ms is displaced only if its own address opens more than 10,000 connections per second.

@@ -18,11 +18,13 @@
 
 mod acceptor;
 mod connector;
+mod endpoint;
 mod error;
 mod files;
 mod handshakes;
 pub mod in_memory;
 mod key;
+mod listener;
 mod lookups;
 mod port;
 mod provider;
@@ -35,10 +37,12 @@ mod verify;
 
 pub use acceptor::{Acceptor, Protocols};
 pub use connector::Connector;
+pub use endpoint::Endpoint;
 pub use error::Error;
 pub use handshakes::{Aborted, aborted_handshakes, set_open_files, sockets_max};
-pub use port::{Endpoint, Opened, Port};
+pub use listener::{Address, Listener, Serving, bind};
+pub use port::{Opened, Port};
 pub use self_signed::self_signed;
 pub use settings::{AllowedNames, CipherSuites, KeyPairFiles, Settings, Version, Versions};
-pub use socket::{Address, Listener, Remote, Serving, Socket, bind};
+pub use socket::{Remote, Socket};
 pub use stream::{PeerCertificate, Stream};

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use crate::acceptor::{Acceptor, Failed};
+use crate::endpoint::Endpoint;
 use crate::handshakes::count_aborted;
 use crate::socket::{Remote, Socket};
 use crate::stream::Stream;
@@ -30,13 +31,6 @@ const USE_HTTP: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; 
 /// The answer to a plain connection on a TLS port, with the text of Go's server. A gRPC client
 /// reports that it looks like HTTP/1.1, and waits before the next attempt.
 const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
-
-/// Which port, for the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Endpoint {
-    Client,
-    Peer,
-}
 
 /// The protocols of a port. Clones share the state of the acceptor.
 #[derive(Clone)]

@@ -9,7 +9,6 @@ use crate::Error;
 use crate::constraints::Constraints;
 use crate::der::{self, Der, INTEGER, OCTET_STRING, OID, constructed, primitive};
 use crate::names::Names;
-use crate::policies::Policies;
 
 const SUBJECT_KEY_ID: &[u8] = &[0x55, 29, 14];
 const KEY_USAGE: &[u8] = &[0x55, 29, 15];
@@ -47,6 +46,18 @@ pub(crate) struct Extensions {
     pub(crate) policies: Policies,
     /// The identifier of a critical extension that is not understood completely.
     pub(crate) unhandled: Option<String>,
+}
+
+/// The four extensions about policies.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Policies {
+    pub(crate) ids: BTreeSet<Vec<u8>>,
+    /// From a policy of the issuer to one of the subject.
+    pub(crate) mappings: Vec<(Vec<u8>, Vec<u8>)>,
+    /// After how many further certificates each restriction begins.
+    pub(crate) require_after: Option<usize>,
+    pub(crate) inhibit_mapping_after: Option<usize>,
+    pub(crate) inhibit_any_after: Option<usize>,
 }
 
 pub(crate) struct Extension<'a> {

@@ -7,20 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::certificate::Certificate;
+use crate::extensions::Policies;
 
 const ANY: &[u8] = &[0x55, 29, 32, 0];
-
-/// The four extensions about policies.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Policies {
-    pub(crate) ids: BTreeSet<Vec<u8>>,
-    /// From a policy of the issuer to one of the subject.
-    pub(crate) mappings: Vec<(Vec<u8>, Vec<u8>)>,
-    /// After how many further certificates each restriction begins.
-    pub(crate) require_after: Option<usize>,
-    pub(crate) inhibit_mapping_after: Option<usize>,
-    pub(crate) inhibit_any_after: Option<usize>,
-}
 
 /// Checks a chain that ends with the trusted certificate, whose policies have no effect.
 pub(crate) fn are_valid(chain: &[&Certificate]) -> bool {
