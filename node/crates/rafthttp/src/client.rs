@@ -14,7 +14,6 @@
 //! twice ([`Resend`]).
 
 use std::collections::HashMap;
-use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -37,11 +36,13 @@ use crate::config::Timeouts;
 use crate::deadline::DeadlineStream;
 use crate::dial::dial;
 use crate::error::{Error, chain};
-use crate::listener::PeerStream;
 use crate::url::PeerUrl;
 
 /// Idle connections of one peer: as many as the pipeline has POSTs in flight.
 const IDLE_PER_PEER_MAX: usize = 4;
+
+/// A connection to or from a peer.
+pub(crate) type PeerStream = TokioIo<tls::Stream<DeadlineStream>>;
 
 /// The transport's own HTTP client.
 #[derive(Clone)]

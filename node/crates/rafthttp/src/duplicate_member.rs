@@ -19,8 +19,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use raftpb::MemberId;
 
+use crate::config::Config;
 use crate::peer_client::PeerClient;
-use crate::transport::Shared;
 
 /// A request of the older process that arrives within this time after the first request of the
 /// newer one may have waited in a socket's buffer since before the older process ended. Both dial
@@ -142,11 +142,16 @@ impl DuplicateMembers {
 
 /// Sends requests to two processes to check whether they run as this member, and rejects one of them
 /// if the other one confirms it.
-pub(crate) async fn check(shared: Arc<Shared>, member: MemberId, both: Both) {
+pub(crate) async fn check(
+    duplicates: Arc<DuplicateMembers>,
+    config: Arc<Config>,
+    member: MemberId,
+    both: Both,
+) {
     let Both { older, newer } = &both;
-    let (runs, stops) = if is_running(&shared, member, older).await {
+    let (runs, stops) = if is_running(&config, member, older).await {
         (older, newer)
-    } else if is_running(&shared, member, newer).await {
+    } else if is_running(&config, member, newer).await {
         (newer, older)
     } else {
         tracing::warn!(
@@ -159,11 +164,10 @@ pub(crate) async fn check(shared: Arc<Shared>, member: MemberId, both: Both) {
         from = %member, runs = runs.urls, rejected = stops.urls,
         "two processes run as this member: its data directory was copied, or requests are forged; one of them is rejected"
     );
-    shared.duplicates.reject(member, stops.number);
+    duplicates.reject(member, stops.number);
 }
 
-async fn is_running(shared: &Shared, member: MemberId, process: &Process) -> bool {
-    let config = &shared.config;
+async fn is_running(config: &Config, member: MemberId, process: &Process) -> bool {
     let number = process.number;
     let client =
         PeerClient::new(&config.timeouts, &config.limits, &config.tls).within(CHECK_TIMEOUT);

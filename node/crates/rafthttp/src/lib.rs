@@ -28,6 +28,22 @@
 //!                 (routes)   └─ /members, /leases, /version… ─▶ member_api.rs ──▶ PeerApi
 //! ```
 //!
+//! The modules form layers, and each uses only those below it or in its own layer. `transport`
+//! builds the parts and gives each task the ones that it needs:
+//!
+//! ```text
+//!  transport                                               `Handle`
+//!  listener, server                                        the peer port and its routes
+//!  raft_intake, member_api, snapshot_receiver, request,    its handlers
+//!    response, duplicate_member
+//!  stream_writer, stream_reader, pipeline,                 the tasks of one peer
+//!    snapshot_sender, prober
+//!  sender, peers, peer                                     the table of peers, and the state of each
+//!  stream_queue, pipeline_queue, contact, stats            the parts of that state
+//!  caller, peer_client, client, dial                       requests to a peer
+//!  codec, leases, probe, peer_status, url, config, traits  formats, settings, the member's side
+//! ```
+//!
 //! [`Limits`] lists every bound and what happens when it is reached. A message may be lost, because
 //! raft sends it again. But a queue must not grow without bound, and the raft loop must not wait:
 //! [`Handle::send`] pushes to queues and wakes their tasks.
@@ -37,6 +53,7 @@
 //! used by the one function that opens connections and the one that accepts them).
 #![forbid(unsafe_code)]
 
+mod caller;
 mod client;
 pub mod codec;
 mod config;
@@ -54,8 +71,11 @@ mod message_size;
 mod peer;
 mod peer_client;
 mod peer_status;
+mod peers;
 mod pipeline;
+mod pipeline_queue;
 mod probe;
+mod prober;
 mod raft_intake;
 mod read_buffer;
 mod request;
@@ -64,8 +84,10 @@ mod response;
 mod sender;
 mod server;
 mod slow_transfer;
-mod snapshot;
+mod snapshot_receiver;
+mod snapshot_sender;
 mod stats;
+mod stream_queue;
 mod stream_reader;
 mod stream_writer;
 mod traits;

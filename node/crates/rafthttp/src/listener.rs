@@ -8,16 +8,18 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tls::{Port, Remote, Socket};
-use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
+use workers::Workers;
 
-use crate::client::set_options;
+use crate::client::{PeerStream, set_options};
+use crate::config::Config;
 use crate::deadline::DeadlineStream;
 use crate::error::chain;
+use crate::peers::Peers;
 use crate::response::PeerBody;
 use crate::sender::Sender;
-use crate::server;
-use crate::transport::{Handle, Shared};
+use crate::server::Server;
 
 /// Header lines of a request; more get the status 431. etcd sends about ten, and proxies add theirs.
 const HEADERS_MAX: usize = 1024;
@@ -28,24 +30,30 @@ const TLS_OPEN_TIME_MAX: Duration = Duration::from_secs(20);
 /// The pause after a failed accept, for example when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// A connection to or from a peer.
-pub(crate) type PeerStream = TokioIo<tls::Stream<DeadlineStream>>;
+/// What all listeners of the peer port share.
+pub(crate) struct PeerPort {
+    pub(crate) config: Arc<Config>,
+    /// To find the member of a client certificate.
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) server: Server,
+    /// [`crate::Limits::connections_max`]
+    pub(crate) connection_permits: Arc<Semaphore>,
+    /// They write the streams.
+    pub(crate) workers: Workers,
+}
 
-impl Handle {
-    /// Serves the peer port on `listener` until [`Handle::stop`]. Call it once for each listener,
-    /// on the runtime of the transport.
-    ///
-    /// A connection that is idle, or does not complete the head of its request, is closed after the
-    /// read timeout. When the limit of connections is reached, further ones wait. A TLS connection
-    /// is counted after its handshake, so that callers without a certificate cannot use up the
-    /// limit; beyond it, the connection is closed.
-    pub async fn serve(&self, listener: tls::Serving) {
-        let mut stop = self.shared.stop.subscribe();
+impl PeerPort {
+    /// Accepts connections until `stop` is true, and then closes them.
+    pub(crate) async fn serve(
+        self: &Arc<Self>,
+        listener: tls::Serving,
+        mut stop: watch::Receiver<bool>,
+    ) {
         // Dropping the set at the end closes all connections.
         let mut connections = JoinSet::new();
         loop {
             let accepted = async {
-                let permits = self.shared.connection_permits.clone();
+                let permits = self.connection_permits.clone();
                 let permit = if listener.port.is_plain() {
                     permits.acquire_owned().await.ok()
                 } else {
@@ -63,7 +71,7 @@ impl Handle {
                 (accepted, permit) = accepted => match accepted {
                     Ok((socket, from)) => {
                         let port = listener.port.clone();
-                        connections.spawn(connection(self.shared.clone(), port, socket, from, permit));
+                        connections.spawn(connection(self.clone(), port, socket, from, permit));
                         // Otherwise a flood of connections delays the messages of all peers.
                         tokio::task::yield_now().await;
                     }
@@ -78,13 +86,13 @@ impl Handle {
 }
 
 async fn connection(
-    shared: Arc<Shared>,
+    peer_port: Arc<PeerPort>,
     port: Port,
     socket: Socket,
     from: Remote,
     permit: Option<OwnedSemaphorePermit>,
 ) {
-    let timeouts = &shared.config.timeouts;
+    let timeouts = &peer_port.config.timeouts;
     // Closes the connection to a peer that acknowledges nothing.
     set_options(&socket, Some(timeouts.write));
     let deadline = |socket| DeadlineStream::new(socket, timeouts.write);
@@ -93,9 +101,9 @@ async fn connection(
     let Ok(Some(opened)) = opened else {
         return;
     };
-    let permits = shared.connection_permits.clone();
+    let permits = peer_port.connection_permits.clone();
     let Some(_permit) = permit.or_else(|| permits.try_acquire_owned().ok()) else {
-        let max = shared.config.limits.connections_max;
+        let max = peer_port.config.limits.connections_max;
         tracing::warn!(%from, max, "closed a peer's connection: the limit of open connections is reached");
         return;
     };
@@ -110,14 +118,15 @@ async fn connection(
         .keep_alive(true);
     let is_stream = Arc::new(Notify::new());
     let service = service_fn({
-        let shared = shared.clone();
+        let peer_port = peer_port.clone();
         let is_stream = is_stream.clone();
         move |request| {
-            let shared = shared.clone();
+            let peer_port = peer_port.clone();
             let is_stream = is_stream.clone();
-            let sender = Sender::of(&shared, certificate.as_ref());
+            let sender =
+                Sender::of(&peer_port.config.peer_urls, &peer_port.peers, certificate.as_ref());
             async move {
-                let answer = server::answer(shared, sender, request).await;
+                let answer = peer_port.server.answer(sender, request).await;
                 if let PeerBody::Stream(_) = answer.body() {
                     is_stream.notify_one();
                 }
@@ -129,7 +138,7 @@ async fn connection(
     let result = tokio::select! {
         result = &mut connection => Some(result),
         // From now on, the thread that has a message for the peer writes it.
-        () = is_stream.notified() => shared.workers.run(connection).await,
+        () = is_stream.notified() => peer_port.workers.run(connection).await,
     };
     if let Some(Err(error)) = result {
         tracing::debug!(%from, error = %chain(&error), "a peer's connection ended");

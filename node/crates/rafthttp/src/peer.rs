@@ -10,13 +10,13 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 use crate::codec::StreamKind;
+use crate::config::Config;
 use crate::contact::Contact;
-use crate::pipeline::Pipeline;
+use crate::pipeline_queue::PipelineQueue;
 use crate::probe::Probe;
 use crate::stats::Stats;
-use crate::stream_writer::{Pushed, StreamWriter};
+use crate::stream_queue::{Pushed, StreamQueue};
 use crate::traits::Raft;
-use crate::transport::Shared;
 use crate::url::{PeerUrl, Picker};
 
 /// A peer, or a remote: a member that dialled this one and is not in its membership yet. A remote
@@ -28,9 +28,9 @@ pub(crate) struct Peer {
     pub(crate) remote: bool,
     raft: Arc<dyn Raft>,
     picker: Mutex<Picker>,
-    msgapp: StreamWriter,
-    message: StreamWriter,
-    pub(crate) pipeline: Pipeline,
+    msgapp: StreamQueue,
+    message: StreamQueue,
+    pub(crate) pipeline: PipelineQueue,
     contact: Mutex<Contact>,
     paused: AtomicBool,
     stopped: AtomicBool,
@@ -50,19 +50,25 @@ pub(crate) enum Route {
 }
 
 impl Peer {
-    pub(crate) fn new(shared: &Shared, id: MemberId, urls: Vec<PeerUrl>, remote: bool) -> Peer {
-        let limits = &shared.config.limits;
-        let stream_writer =
-            || StreamWriter::new(limits.stream_queue_messages_max, limits.stream_queue_bytes_max);
+    pub(crate) fn new(
+        config: &Config,
+        raft: Arc<dyn Raft>,
+        id: MemberId,
+        urls: Vec<PeerUrl>,
+        remote: bool,
+    ) -> Peer {
+        let limits = &config.limits;
+        let stream_queue =
+            || StreamQueue::new(limits.stream_queue_messages_max, limits.stream_queue_bytes_max);
         Peer {
             id,
-            local_id: shared.config.member_id,
+            local_id: config.member_id,
             remote,
-            raft: shared.raft.clone(),
+            raft,
             picker: Mutex::new(Picker::new(urls)),
-            msgapp: stream_writer(),
-            message: stream_writer(),
-            pipeline: Pipeline::new(
+            msgapp: stream_queue(),
+            message: stream_queue(),
+            pipeline: PipelineQueue::new(
                 limits.pipeline_queue_messages_max,
                 limits.stream_queue_bytes_max,
                 limits.pipeline_posts_max,
@@ -77,7 +83,7 @@ impl Peer {
         }
     }
 
-    pub(crate) fn stream_writer(&self, kind: StreamKind) -> &StreamWriter {
+    pub(crate) fn stream_queue(&self, kind: StreamKind) -> &StreamQueue {
         match kind {
             StreamKind::MsgApp => &self.msgapp,
             StreamKind::Message => &self.message,

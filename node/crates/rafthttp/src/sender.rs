@@ -7,7 +7,7 @@
 use raftpb::{MemberId, Message, MessageType};
 use tls::PeerCertificate;
 
-use crate::transport::Shared;
+use crate::peers::Peers;
 use crate::url::PeerUrl;
 
 /// The reason in the response to a request with the ID of another member.
@@ -19,14 +19,18 @@ pub(crate) struct Sender(Option<MemberId>);
 
 impl Sender {
     /// The result depends on the current membership.
-    pub(crate) fn of(shared: &Shared, certificate: Option<&PeerCertificate>) -> Sender {
+    pub(crate) fn of(
+        own_urls: &[String],
+        peers: &Peers,
+        certificate: Option<&PeerCertificate>,
+    ) -> Sender {
         let Some(certificate) = certificate else {
             return Sender(None);
         };
         let is_valid = |url: &PeerUrl| certificate.is_valid_for(url.host());
-        let mut own_urls = shared.config.peer_urls.iter();
-        let is_shared = own_urls.any(|url| PeerUrl::parse(url).is_ok_and(|url| is_valid(&url)));
-        match shared.members_with_url(is_valid)[..] {
+        let is_shared =
+            own_urls.iter().any(|url| PeerUrl::parse(url).is_ok_and(|url| is_valid(&url)));
+        match peers.members_with_url(is_valid)[..] {
             [only] if !is_shared => Sender(Some(only)),
             _ => Sender(None),
         }
@@ -34,11 +38,11 @@ impl Sender {
 
     /// Whether it may use this ID. An unknown ID is allowed: it may be that of a new member on the host
     /// of a replaced one, and this member may not have applied the change yet.
-    pub(crate) fn may_be(self, shared: &Shared, claimed: MemberId) -> bool {
+    pub(crate) fn may_be(self, peers: &Peers, claimed: MemberId) -> bool {
         let Some(owner) = self.0.filter(|owner| *owner != claimed) else {
             return true;
         };
-        let Some(peer) = shared.find(claimed).filter(|peer| !peer.remote) else {
+        let Some(peer) = peers.find(claimed).filter(|peer| !peer.remote) else {
             return true;
         };
         let so_far = peer.stats.add_received_failure();

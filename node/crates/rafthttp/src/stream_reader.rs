@@ -6,7 +6,6 @@
 //!    └─ pause ◀┘  100 ms, doubled up to a second; ended at once when the peer dials
 //! ```
 
-use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -17,7 +16,9 @@ use http::{HeaderValue, Request, StatusCode};
 use http_body_util::Empty;
 use raftpb::{Message, MessageType};
 use tokio::time::Instant;
+use workers::Workers;
 
+use crate::caller::Caller;
 use crate::client::StreamBody;
 use crate::codec::{Decoder, StreamKind, is_link_heartbeat};
 use crate::deadline::next_multiple;
@@ -25,8 +26,7 @@ use crate::error::{Error, chain};
 use crate::peer::Peer;
 use crate::peer_status::{is_from_cluster, refusal};
 use crate::sender::may_be_forwarded;
-use crate::stream_writer::weight;
-use crate::transport::Shared;
+use crate::stream_queue::weight;
 use crate::url::PeerUrl;
 use crate::version::header;
 
@@ -41,23 +41,23 @@ const COPIED_BYTES_MAX: usize = 32 << 10;
 const REFUSAL_BYTES_MAX: usize = 4096;
 
 /// Dials and reads one stream of one peer until the peer is stopped.
-pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) {
-    let timeouts = &shared.config.timeouts;
+pub(crate) async fn run(caller: Arc<Caller>, workers: Workers, peer: Arc<Peer>, kind: StreamKind) {
+    let timeouts = &caller.config.timeouts;
     let mut pause = timeouts.redial;
     loop {
         let started = Instant::now();
         let url = peer.pick_url();
-        match dial(&shared, &peer, &url, kind).await {
+        match dial(&caller, &peer, &url, kind).await {
             Err(error) => {
                 peer.url_failed(&url);
                 peer.failed(started.into_std(), kind.name(), "dial", &error.to_string());
                 match &error {
                     Error::Removed { reason, .. } => {
                         tracing::error!(%error, "a peer rejects this member's stream permanently");
-                        shared.raft.report_removed(peer.id, reason);
+                        caller.raft.report_removed(peer.id, reason);
                     }
                     Error::Duplicate { reason, .. } => {
-                        shared.raft.report_duplicate(peer.id, reason)
+                        caller.raft.report_duplicate(peer.id, reason)
                     }
                     Error::ClusterIdMismatch { theirs, ours, .. } => tracing::warn!(
                         remote_peer_id = %peer.id, remote_peer_cluster_id = theirs,
@@ -76,7 +76,8 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) 
                     local_member_id = %peer.local_id, remote_peer_id = %peer.id,
                     "established TCP streaming connection with remote peer"
                 );
-                let (ended, last_message) = read_on_workers(&shared, &peer, &url, kind, body).await;
+                let (ended, last_message) =
+                    read_on_workers(&caller, &workers, &peer, &url, kind, body).await;
                 match &ended {
                     // The peer ended it regularly, for example for a newer connection.
                     Ok(()) => peer.stream_closed(),
@@ -104,23 +105,22 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) 
 }
 
 async fn dial(
-    shared: &Shared,
+    caller: &Caller,
     peer: &Peer,
     url: &PeerUrl,
     kind: StreamKind,
 ) -> Result<StreamBody, Error> {
-    let config = &shared.config;
+    let config = &caller.config;
     let path = format!("{}/{}", kind.path(), config.member_id);
     let mut request = Request::new(Empty::<Bytes>::new());
     *request.uri_mut() = path.parse().expect("a fixed path and hexadecimal digits are a valid URI");
     let headers = request.headers_mut();
-    shared.identify(headers, url);
+    caller.identify(headers, url);
     headers.insert(
         header::RAFT_TO,
         HeaderValue::try_from(peer.id.to_string()).expect("hexadecimal digits are a valid header"),
     );
-    let (head, mut body) =
-        shared.stream_client.open_stream(url, request, config.timeouts.read).await?;
+    let (head, mut body) = caller.client.open_stream(url, request, config.timeouts.read).await?;
     let status = head.status();
     if status == StatusCode::OK && is_from_cluster(head.headers(), config.cluster_id) {
         return Ok(body);
@@ -131,23 +131,24 @@ async fn dial(
 
 /// Returns the result of [`read`], and the time of the last messages.
 async fn read_on_workers(
-    shared: &Arc<Shared>,
+    caller: &Arc<Caller>,
+    workers: &Workers,
     peer: &Arc<Peer>,
     url: &PeerUrl,
     kind: StreamKind,
     body: StreamBody,
 ) -> (Result<(), Error>, std::time::Instant) {
     let reading = {
-        let shared = shared.clone();
+        let caller = caller.clone();
         let peer = peer.clone();
         let url = url.clone();
         async move {
             let mut last_message = std::time::Instant::now();
-            let ended = read(&shared, &peer, &url, kind, body, &mut last_message).await;
+            let ended = read(&caller, &peer, &url, kind, body, &mut last_message).await;
             (ended, last_message)
         }
     };
-    shared.workers.run(reading).await.unwrap_or_else(|| {
+    workers.run(reading).await.unwrap_or_else(|| {
         let error = Error::Broken {
             url: url.with(kind.path()),
             reason: "its reader panicked, which is a bug to report with this log".to_owned(),
@@ -159,14 +160,14 @@ async fn read_on_workers(
 /// Reads until the stream ends; `Ok` if the peer ended it regularly. Sets `last_message` to the
 /// time of the last messages.
 async fn read(
-    shared: &Shared,
+    caller: &Caller,
     peer: &Peer,
     url: &PeerUrl,
     kind: StreamKind,
     mut body: StreamBody,
     last_message: &mut std::time::Instant,
 ) -> Result<(), Error> {
-    let config = &shared.config;
+    let config = &caller.config;
     let limit = config.limits.message_bytes_max;
     let mut decoder = Decoder::new(kind, config.member_id, peer.id, limit);
     let mut silence = Silence::new(config.timeouts.read);
@@ -222,7 +223,7 @@ async fn read(
         .await;
         if !batch.is_empty() {
             *last_message = std::time::Instant::now();
-            deliver(shared, peer, batch);
+            deliver(caller, peer, batch);
         }
         if let Some(end) = end {
             return end;
@@ -252,14 +253,14 @@ fn drain(
 }
 
 /// Passes messages to raft, except those that are not allowed on a stream.
-fn deliver(shared: &Shared, peer: &Peer, mut batch: Vec<Message>) {
+fn deliver(caller: &Caller, peer: &Peer, mut batch: Vec<Message>) {
     if peer.is_paused() {
         return;
     }
     let mut known_good = None;
     batch.retain(|message| {
         if known_good != Some(message.from) {
-            if shared.raft.is_removed(raftpb::MemberId(message.from)) {
+            if caller.raft.is_removed(raftpb::MemberId(message.from)) {
                 return refuse(peer, message, "its sender was removed from the cluster");
             }
             known_good = Some(message.from);
@@ -267,7 +268,7 @@ fn deliver(shared: &Shared, peer: &Peer, mut batch: Vec<Message>) {
         if message.from != peer.id.0 && !may_be_forwarded(message) {
             return refuse(peer, message, "it has the ID of another sender");
         }
-        if message.to != shared.config.member_id.0 {
+        if message.to != caller.config.member_id.0 {
             return refuse(peer, message, "it is addressed to another member");
         }
         if message.msg_type == MessageType::MsgSnap as i32 {
@@ -276,7 +277,7 @@ fn deliver(shared: &Shared, peer: &Peer, mut batch: Vec<Message>) {
         true
     });
     let count = batch.len();
-    if count > 0 && !shared.raft.process(batch) {
+    if count > 0 && !caller.raft.process(batch) {
         let failures = peer.stats.add_received_failure();
         if failures.is_power_of_two() {
             tracing::warn!(
