@@ -1,6 +1,8 @@
 //! Installs packages of Debian, conda-forge, Python, Java and Node into the user's cache, without root.
 
 use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -129,6 +131,28 @@ pub(crate) fn on_path(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let others = std::env::split_paths(&path).filter(|dir| *dir != links);
     others.map(|dir| dir.join(name)).find(|file| file.is_file())
+}
+
+/// Makes `at` a link to `file`. The new link is created under another name and renamed, so that
+/// tests that run concurrently always find a link.
+pub(crate) fn link(file: &Path, at: &Path) -> Result<()> {
+    if let Some(dir) = at.parent() {
+        fs::create_dir_all(dir)
+            .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
+    }
+    if fs::read_link(at).is_ok_and(|target| target == file) {
+        return Ok(());
+    }
+    let new = at.with_extension(format!("new-{}", std::process::id()));
+    match fs::remove_file(&new) {
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            return Err(format!("cannot remove {}: {error}", new.display()));
+        }
+        _ => {}
+    }
+    symlink(file, &new)
+        .and_then(|()| fs::rename(&new, at))
+        .map_err(|error| format!("cannot link {} to {}: {error}", at.display(), file.display()))
 }
 
 fn unpacked(name: &str, script: &str, packages: &[&str], program: &str) -> Result<PathBuf> {

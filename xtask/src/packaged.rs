@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::{Result, install, paths, tools};
+use crate::{Result, install, paths};
 
 /// Returns the target of the link.
 type Install = fn(&str) -> Result<PathBuf>;
@@ -57,7 +57,7 @@ pub(crate) const APPLICATIONS: &[&str] = &[
     "browser",
 ];
 
-/// Defines `build` for the next two scripts, with the flags of [`tools`], so that all use the same
+/// Defines `build` for the next two scripts, with the flags of [`tools`](crate::tools), so that all use the same
 /// entries of Go's build cache.
 const GO_BUILD: &str = r#"
 cd "$2"
@@ -113,7 +113,7 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
 /// Installs the wanted tools if necessary. Returns the ones that are missing, with the reasons.
 pub(crate) fn ensure(wanted: &[&str]) -> Vec<(&'static str, String)> {
     let failure = |&(name, install): &(&'static str, Install)| {
-        let link = |target: PathBuf| tools::link(&target, &paths::tools_dir().join(name));
+        let link = |target: PathBuf| install::link(&target, &paths::tools_dir().join(name));
         Some((name, install(name).and_then(link).err()?))
     };
     let chosen = TOOLS.iter().filter(|(name, _)| wanted.contains(name));

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::{Result, paths, steps, tools};
+use crate::{Result, install, paths, steps};
 
 /// The names of the releases as toolsets, oldest first.
 pub(crate) const NAMES: [&str; 3] = ["release-5da4480", "release-6400519", "release-b1b9fe91"];
@@ -46,7 +46,7 @@ pub(crate) fn ensure(name: &str) -> Result<()> {
     if !tree.join("bin").is_dir() {
         build(name.trim_start_matches("release-"), &tree)?;
     }
-    tools::link(&tree, &paths::tools_dir().join(name))
+    install::link(&tree, &paths::tools_dir().join(name))
 }
 
 fn build(commit: &str, tree: &Path) -> Result<()> {

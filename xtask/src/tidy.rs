@@ -35,7 +35,7 @@ pub(crate) fn command() -> Result<()> {
     problems.extend(crates::test_crates(&graph, &paths::workspace()));
     problems.extend(crates::architecture()?);
     problems.extend(pure::pure_crates(&graph)?);
-    problems.extend(circles::check(&texts));
+    problems.extend(circles::check(&texts, &graph.roots));
     problems.extend(crates::manifests(&graph));
     problems.extend(dependencies::origins(&graph, &deny));
     problems.extend(dependencies::versions(&graph, &deny));

@@ -8,21 +8,18 @@ use std::collections::BTreeSet;
 use super::files::Texts;
 use super::imports::{self, ItemPath, Uses};
 
-/// The folders with the `lib.rs` of the crates that are checked.
-const FOLDERS: &[&str] = &["node/crates/rpc/src", "operator/src"];
-
 /// Two modules that use each other can be read as one. A larger circle has no place to start.
 const CIRCLE_MODULES_MAX: usize = 2;
 
-/// Returns the circles, each with the uses that form it.
-pub(super) fn check(files: &Texts) -> Vec<String> {
-    FOLDERS.iter().flat_map(|folder| of_crate(files, folder)).collect()
+/// Returns the circles in the crates with these root files, each with the uses that form it.
+pub(super) fn check(files: &Texts, roots: &[String]) -> Vec<String> {
+    roots.iter().flat_map(|root| of_crate(files, root)).collect()
 }
 
-fn of_crate(files: &Texts, folder: &str) -> Vec<String> {
-    let uses = imports::of_crate(files, folder);
+fn of_crate(files: &Texts, root: &str) -> Vec<String> {
+    let uses = imports::of_crate(files, root);
     if uses.is_empty() {
-        return vec![format!("{folder}/lib.rs does not exist; correct xtask/src/tidy/circles.rs")];
+        return vec![format!("{root} is the root of a crate, but git does not list it")];
     }
     let mut reported = BTreeSet::new();
     let mut problems = Vec::new();
@@ -33,7 +30,7 @@ fn of_crate(files: &Texts, folder: &str) -> Vec<String> {
             circle.retain(|module| reachable(&graph, module).contains(start));
             if circle.len() > CIRCLE_MODULES_MAX && reported.insert(circle.clone()) {
                 problems.push(format!(
-                    "{folder}: {} {what} use each other in a circle; move what they share below them:{}",
+                    "{root}: {} {what} use each other in a circle; move what they share below them:{}",
                     circle.len(),
                     uses_within(&graph, &circle)
                 ));
@@ -93,14 +90,14 @@ mod tests {
             let file = format!("src/{}.rs", from.replace("::", "/"));
             files.get_mut(&file).unwrap().push_str(&format!("fn f() {{ crate::{to}::g() }}"));
         }
-        of_crate(&files, "src")
+        of_crate(&files, "src/lib.rs")
     }
 
     #[test]
     fn three_files_in_a_circle_are_reported_once() {
         assert_eq!(
             problems(&[("a", "b"), ("b", "c"), ("c", "a")]),
-            ["src: 3 files use each other in a circle; move what they share below them:\
+            ["src/lib.rs: 3 files use each other in a circle; move what they share below them:\
                 \n    a uses b\n    b uses c\n    c uses a"]
         );
         assert_eq!(problems(&[("a::x", "a::y"), ("a::y", "b"), ("b", "a::x")]).len(), 1);
@@ -109,7 +106,7 @@ mod tests {
     #[test]
     fn a_circle_of_folders_needs_no_circle_of_files() {
         let found = problems(&[("a::x", "b"), ("b", "c"), ("c", "a::y")]);
-        assert!(found[0].starts_with("src: 3 top-level modules"), "{found:?}");
+        assert!(found[0].starts_with("src/lib.rs: 3 top-level modules"), "{found:?}");
     }
 
     #[test]
@@ -122,6 +119,22 @@ mod tests {
 
     #[test]
     fn a_crate_that_has_moved_is_reported() {
-        assert_eq!(check(&Texts::new()).len(), FOLDERS.len());
+        let roots = ["a/src/lib.rs".to_owned(), "b/src/main.rs".to_owned()];
+        assert_eq!(check(&Texts::new(), &roots).len(), roots.len());
+    }
+
+    #[test]
+    fn a_program_is_checked_apart_from_the_library_in_its_folder() {
+        let files = [
+            ("src/lib.rs", ""),
+            ("src/main.rs", "mod a; mod b; mod c;"),
+            ("src/a.rs", "use crate::b;"),
+            ("src/b.rs", "use crate::c;"),
+            ("src/c.rs", "use crate::a;"),
+        ];
+        let files = files.map(|(file, text)| (file.to_owned(), text.to_owned())).into();
+        let found = check(&files, &["src/lib.rs".to_owned(), "src/main.rs".to_owned()]);
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert!(found[0].starts_with("src/main.rs: 3 files"), "{found:?}");
     }
 }

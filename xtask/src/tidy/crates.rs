@@ -86,7 +86,7 @@ mod tests {
         let edges = edges.iter().map(|(name, uses)| {
             ((*name).to_owned(), uses.iter().map(|&other| other.to_owned()).collect())
         });
-        Graph { packages: Vec::new(), edges: edges.collect() }
+        Graph { packages: Vec::new(), edges: edges.collect(), roots: Vec::new() }
     }
 
     #[test]

@@ -140,9 +140,13 @@ mod tests {
             may_be_published: true,
             folder: String::new(),
         };
-        let two =
-            Graph { packages: vec![package("2.0.1"), package("3.0.0")], edges: BTreeMap::new() };
-        let one = Graph { packages: vec![package("3.0.0")], edges: BTreeMap::new() };
+        let two = Graph {
+            packages: vec![package("2.0.1"), package("3.0.0")],
+            edges: BTreeMap::new(),
+            roots: Vec::new(),
+        };
+        let one =
+            Graph { packages: vec![package("3.0.0")], edges: BTreeMap::new(), roots: Vec::new() };
         let none = Deny { licenses: vec!["MIT".into()], duplicates: vec![] };
         let duplicated =
             deny::parse("skip = [\n{ crate = \"syn@2\", reason = \"x\" },\n]\n").expect("valid");

@@ -14,6 +14,8 @@ pub(super) struct Graph {
     pub(super) packages: Vec<Package>,
     /// The crates of the workspace that each crate uses outside of tests.
     pub(super) edges: BTreeMap<String, BTreeSet<String>>,
+    /// The root file of each library and program of the workspace, as a path in the repository.
+    pub(super) roots: Vec<String>,
 }
 
 pub(super) struct Package {
@@ -46,7 +48,17 @@ impl Graph {
             list(&root["workspace_members"]).iter().map(text).collect();
         let mut names = BTreeMap::new();
         let mut packages = Vec::new();
+        let mut roots = Vec::new();
+        let workspace = format!("{}/", text(&root["workspace_root"]));
         for package in list(&root["packages"]) {
+            if workspace_members.contains(&text(&package["id"])) {
+                for target in list(&package["targets"]) {
+                    if !matches!(target["kind"][0].as_str(), Some("test" | "bench")) {
+                        let file = text(&target["src_path"]);
+                        roots.push(file.strip_prefix(&workspace).unwrap_or(&file).to_owned());
+                    }
+                }
+            }
             names.insert(text(&package["id"]), text(&package["name"]));
             packages.push(Package {
                 name: text(&package["name"]),
@@ -71,7 +83,7 @@ impl Graph {
                 }
             }
         }
-        Graph { packages, edges }
+        Graph { packages, edges, roots }
     }
 }
 
@@ -101,5 +113,23 @@ mod tests {
         let graph = Graph::from_json(&root);
         assert_eq!(graph.edges["wal"], BTreeSet::from(["platform".to_owned()]));
         assert!(graph.packages.iter().all(|package| !package.may_be_published));
+    }
+
+    #[test]
+    fn the_roots_are_the_libraries_and_programs_of_the_workspace() {
+        let target = |kind: &str, file: &str| serde_json::json!({"kind": [kind], "src_path": file});
+        let root = serde_json::json!({
+            "workspace_root": "/a",
+            "workspace_members": ["wal"],
+            "packages": [
+                {"id": "wal", "targets": [
+                    target("lib", "/a/wal/src/lib.rs"),
+                    target("bin", "/a/wal/src/bin/dump.rs"),
+                    target("test", "/a/wal/tests/crash.rs"),
+                ]},
+                {"id": "bytes", "targets": [target("lib", "/registry/bytes/src/lib.rs")]},
+            ],
+        });
+        assert_eq!(Graph::from_json(&root).roots, ["wal/src/lib.rs", "wal/src/bin/dump.rs"]);
     }
 }

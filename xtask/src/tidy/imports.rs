@@ -27,14 +27,19 @@ struct File<'a> {
     imports: BTreeMap<&'a str, ItemPath<'a>>,
 }
 
-/// Reads the library whose `lib.rs` is in `folder`, and the files that its `mod` lines reach.
-pub(super) fn of_crate<'a>(texts: &'a Texts, folder: &str) -> Uses<'a> {
+/// Reads the file `root`, such as a `lib.rs` or `main.rs`, and the files that its `mod` lines reach.
+pub(super) fn of_crate<'a>(texts: &'a Texts, root: &str) -> Uses<'a> {
+    let folder = root.rsplit_once('/').map_or(".", |(folder, _)| folder);
     let mut files = BTreeMap::new();
     let mut unread: Vec<ItemPath> = vec![Vec::new()];
     while let Some(module) = unread.pop() {
-        let name = if module.is_empty() { "lib".to_owned() } else { module.join("/") };
-        let text = |end| texts.get(&format!("{folder}/{name}{end}"));
-        if let Some(text) = text(".rs").or_else(|| text("/mod.rs")) {
+        let read = |end| texts.get(&format!("{folder}/{}{end}", module.join("/")));
+        let text = if module.is_empty() {
+            texts.get(root)
+        } else {
+            read(".rs").or_else(|| read("/mod.rs"))
+        };
+        if let Some(text) = text {
             let file = parse(&module, &without_tests(&tokens(text)));
             unread.extend(file.children.iter().cloned());
             files.insert(module, file);
@@ -205,7 +210,7 @@ mod tests {
             ("c.rs", ""),
         ];
         let texts = files.map(|(file, text)| (format!("src/{file}"), text.to_owned())).into();
-        let uses = of_crate(&texts, "src");
+        let uses = of_crate(&texts, "src/lib.rs");
         let names = uses[&vec!["a", "x"]].iter().map(|module| module.join("::"));
         names.filter(|name| name != "a::x").collect()
     }
