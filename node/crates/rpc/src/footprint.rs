@@ -145,16 +145,16 @@ impl Footprint {
 
     /// Returns the same bytes, which are counted until the last reference to them is dropped.
     pub(crate) fn attach_to(self: &Arc<Self>, bytes: Bytes) -> Bytes {
-        struct Counted {
+        struct Attached {
             bytes: Bytes,
             _charge: Charge,
         }
-        impl AsRef<[u8]> for Counted {
+        impl AsRef<[u8]> for Attached {
             fn as_ref(&self) -> &[u8] {
                 &self.bytes
             }
         }
-        Bytes::from_owner(Counted { _charge: self.charge(bytes.len()), bytes })
+        Bytes::from_owner(Attached { _charge: self.charge(bytes.len()), bytes })
     }
 
     /// Marks the connection as one that must end without a grace period.

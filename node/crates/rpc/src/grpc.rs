@@ -29,10 +29,10 @@ use telemetry::trace::Span;
 use self::headers::{Encoding, Head, Path};
 use self::messages::Messages;
 use self::response::PREFIX_BYTES;
+use crate::call_observer::CallObserver;
 use crate::config::Config;
 use crate::connections::{Activity, Connection};
 use crate::context::{ChangeOptions, Context};
-use crate::counted::Counted;
 use crate::delivery::Delivery;
 use crate::invoke::Front;
 use crate::link::Outbound;
@@ -56,20 +56,20 @@ pub(crate) async fn answer(
     let metadata = &head.metadata;
     let config = &context.config;
     let counters = head.path.counters();
-    let mut counted = counters
-        .map(|method| Counted::start(method, metadata, connection.remote, config, head.began));
-    let span = counted
+    let mut observer = counters
+        .map(|method| CallObserver::start(method, metadata, connection.remote, config, head.began));
+    let span = observer
         .as_mut()
-        .map_or_else(Span::default, |counted| counted.trace(metadata, connection.local));
+        .map_or_else(Span::default, |observer| observer.trace(metadata, connection.local));
     let result = {
         // Pinned, since every move copies some kilobytes.
         let answer = pin!(async {
             let call =
                 metadata.call(connection.common_name.as_ref(), connection.remote, span.clone())?;
-            if let Some(counted) = &counted {
-                counted.identify(context, &call);
+            if let Some(observer) = &observer {
+                observer.identify(context, &call);
             }
-            let logged = counted.as_ref().map(|counted| &counted.request);
+            let logged = observer.as_ref().map(|observer| &observer.request);
             let front = Grpc {
                 metadata,
                 messages: Messages::new(to.inbound(), &head.encoding, config, counters)?,
@@ -100,8 +100,8 @@ pub(crate) async fn answer(
     let subtype = head.subtype.as_deref();
     match result {
         Ok(Reply::Unary(mut data, digest)) => {
-            if let Some(counted) = &mut counted {
-                counted.end(Code::OK, Some(&data[PREFIX_BYTES..]));
+            if let Some(observer) = &mut observer {
+                observer.end(Code::OK, Some(&data[PREFIX_BYTES..]));
             }
             if gzip {
                 data = Box::pin(response::compress(data)).await;
@@ -117,7 +117,7 @@ pub(crate) async fn answer(
             let is_finite = counters.is_some_and(|method| !method.is_endless());
             let _delivery = is_finite.then(|| Delivery::on(activity.clone()));
             drop(activity);
-            let mut call = counted.and_then(Counted::into_stream);
+            let mut call = observer.and_then(CallObserver::into_stream);
             // As in grpc-go, a stream without messages has its status in the headers.
             if let Some(Outgoing::End(Ok(()))) = first {
                 if let Some(call) = &mut call {
@@ -138,8 +138,8 @@ pub(crate) async fn answer(
         }
         Err(status) => {
             spans::describe_error(&span, &status);
-            if let Some(counted) = &mut counted {
-                counted.end(status.code, None);
+            if let Some(observer) = &mut observer {
+                observer.end(status.code, None);
             }
             let only = response::trailers_only(http::StatusCode::OK, &status, subtype);
             announce_stop(context, &to);
@@ -175,7 +175,7 @@ fn before<T>(
 struct Grpc<'a> {
     metadata: &'a Metadata,
     messages: Messages,
-    /// See [`Counted::request`].
+    /// See [`CallObserver::request`].
     logged: Option<&'a OnceLock<Bytes>>,
 }
 

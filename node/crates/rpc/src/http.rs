@@ -20,7 +20,7 @@ use crate::config::{Config, Serves};
 use crate::connections::{self, Connection};
 use crate::context::Context;
 use crate::handlers::usage;
-use crate::{limits, memory, methods, spans, stats, unread};
+use crate::{call_metrics, limits, memory, methods, spans, unread};
 
 /// The prefix of the paths of profiles.
 const PROFILES: &str = "/debug/pprof/";
@@ -139,7 +139,7 @@ fn metrics(context: &Context) -> String {
     let scrape = scrapes::Scrape::begin();
     let methods = methods::all_counters();
     let mut text = metrics::Text::default();
-    stats::write(&mut text, &methods);
+    call_metrics::write(&mut text, &methods);
     connections::write(&mut text);
     limits::write(&mut text);
     text.gauge(
@@ -154,7 +154,7 @@ fn metrics(context: &Context) -> String {
     debug::write(&mut text);
     usage::write(context, &mut text);
     if context.config.extensive_metrics {
-        stats::write_took(&mut text, &methods);
+        call_metrics::write_took(&mut text, &methods);
     }
     context.member.metrics_text() + &text.finish()
 }

@@ -12,18 +12,18 @@
 //! Each module uses only modules that come before it in this list:
 //!
 //! - `config`, `status`: the configuration, and the error of a call.
-//! - `limits`, `spans`, `stats`, `request_stats`: the metrics, the traces and the log of calls.
+//! - `limits`, `spans`, `call_metrics`, `request_log`: the metrics, the traces and the log of calls.
 //! - `backlog`, `footprint`, `connections`, `delivery`, `unread`, `memory`, `arrival`: the file
 //!   descriptors, the memory and the time that clients may use.
 //! - `context`, `stream`: what a handler works with: the member, the metadata of its call, and
 //!   streams of messages.
-//! - `meter`: the calls and the watchers of each client.
+//! - `client_usage`: the calls and the watchers of each client.
 //! - `rules`, `admission`: what a method can require, and the checks before a handler runs.
 //! - `handlers`: the services KV, Watch, Lease, Cluster, Maintenance, Auth, Lock, Election,
 //!   Health and Usage.
 //! - `invoke`: the steps of a call in any protocol: admit, permit, call.
 //! - `methods`: the table of all methods, with their rules, handlers and counters.
-//! - `metadata`, `counted`: the metadata of a call from its headers, and the counting of a call.
+//! - `metadata`, `call_observer`: the metadata of a call from its headers, and the counting of a call.
 //! - `inbox`, `link`, `body`: the streams of an HTTP/2 connection, and the bodies of plain HTTP.
 //! - `grpc`: gRPC's framing, deadlines and compression.
 //! - `http`: the Host check, CORS, and the routes of plain HTTP.
@@ -45,11 +45,13 @@ mod admission;
 mod arrival;
 mod backlog;
 mod body;
+mod call_metrics;
+mod call_observer;
 mod calls;
+mod client_usage;
 mod config;
 mod connections;
 mod context;
-mod counted;
 mod delivery;
 mod disconnect;
 mod footprint;
@@ -65,15 +67,13 @@ mod limits;
 mod link;
 mod memory;
 mod metadata;
-mod meter;
 mod methods;
-mod request_stats;
+mod request_log;
 mod router;
 mod rules;
 mod serve;
 mod session;
 mod spans;
-mod stats;
 mod status;
 mod stream;
 mod unread;

@@ -233,8 +233,8 @@ impl Held {
 
     /// Returns the same bytes, which are counted until the last reference to them is dropped.
     pub(crate) fn attach_to(mut self, bytes: Bytes) -> Bytes {
-        struct Counted(Bytes, #[expect(dead_code, reason = "dropped with the bytes")] Held);
-        impl AsRef<[u8]> for Counted {
+        struct Attached(Bytes, #[expect(dead_code, reason = "dropped with the bytes")] Held);
+        impl AsRef<[u8]> for Attached {
             fn as_ref(&self) -> &[u8] {
                 &self.0
             }
@@ -242,7 +242,7 @@ impl Held {
         self.end_arrival();
         match self.bytes {
             0 => bytes,
-            _ => Bytes::from_owner(Counted(bytes, self)),
+            _ => Bytes::from_owner(Attached(bytes, self)),
         }
     }
 }

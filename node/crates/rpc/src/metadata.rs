@@ -9,8 +9,8 @@ use server::reconfig_check::digest::Digest;
 use telemetry::trace::Span;
 use tls::Remote;
 
+use crate::call_metrics::ClientVersion;
 use crate::context::{Call, ChangeOptions};
-use crate::stats::ClientVersion;
 use crate::status::Status;
 
 /// The digest of the membership (`docs/membership.md`): response metadata of `MemberList`, and

@@ -21,6 +21,7 @@ use api::health::{HealthCheckRequest, HealthListRequest};
 use api::{v3electionpb, v3lockpb};
 
 use crate::admission;
+use crate::call_metrics::{Counters, Kind};
 use crate::context::{Call, Context};
 use crate::handlers::{auth, cluster, election, kv, lease, lock, maintenance, usage, watch};
 use crate::invoke::{self, Front};
@@ -28,7 +29,6 @@ use crate::rules::Basis::{CaughtUp, Current, Own};
 use crate::rules::Needs::{self, CheckedByHandler, Nothing, Root, User};
 use crate::rules::Rules;
 use crate::spans;
-use crate::stats::{Counters, Kind};
 use crate::status::Status;
 
 /// A membership change checks the permission again when it has found the leader. Without a quorum

@@ -16,10 +16,10 @@ use tokio::time::Instant;
 use super::requests::Reader;
 use super::routes::Route;
 use super::to_json::{self, Json};
+use crate::call_observer::CallObserver;
 use crate::config::Config;
 use crate::connections::Activity;
 use crate::context::{ChangeOptions, Context};
-use crate::counted::Counted;
 use crate::grpc::response::{self, PREFIX_BYTES};
 use crate::invoke::Front;
 use crate::memory::{self, Held};
@@ -28,7 +28,7 @@ use crate::rules::Rules;
 use crate::status::Status;
 use crate::stream::{Outgoing, Responses};
 use crate::unread::{self, Recipient};
-use crate::{methods, spans, stats};
+use crate::{call_metrics, methods, spans};
 
 /// The client of a call, and what its headers request.
 pub(super) struct Client {
@@ -69,14 +69,14 @@ pub(super) async fn run(
     let metadata = &client.metadata;
     let config = &context.config;
     let began = std::time::Instant::now();
-    let mut counted = Counted::start(route.counters, metadata, client.remote, config, began);
-    let span = counted.trace(metadata, client.local);
+    let mut observer = CallObserver::start(route.counters, metadata, client.remote, config, began);
+    let span = observer.trace(metadata, client.local);
     let result = {
-        let front = Gateway { metadata, reader, payload, logged: &counted.request };
+        let front = Gateway { metadata, reader, payload, logged: &observer.request };
         let answer = pin!(async {
             // A certificate never identifies the user of the gateway.
             let call = metadata.call(None, client.remote, span.clone())?;
-            counted.identify(context, &call);
+            observer.identify(context, &call);
             let service = route.service;
             let name = route.name;
             match methods::dispatch(context.clone(), call, service, name, front).await?? {
@@ -95,7 +95,7 @@ pub(super) async fn run(
     let result = result.inspect_err(|status| spans::describe_error(&span, status));
     match result {
         Ok(Answer::Unary(mut message, digest)) => {
-            counted.end(Code::OK, Some(&message));
+            observer.end(Code::OK, Some(&message));
             if message.len() > memory::SMALL_BYTES_MAX {
                 message = unread::until_received(message, Recipient::from(&client.activity));
             }
@@ -105,12 +105,12 @@ pub(super) async fn run(
             route,
             first,
             receiver: Some(responses.receiver),
-            call: counted.into_stream(),
+            call: observer.into_stream(),
             client: client.activity.clone(),
             deadline,
         })),
         Err(status) => {
-            counted.end(status.code, None);
+            observer.end(status.code, None);
             if route.streams_responses {
                 Reply::StreamFailed(status)
             } else {
@@ -136,7 +136,7 @@ pub(super) struct Lines {
     first: Option<Outgoing>,
     /// `None` after the end.
     receiver: Option<mpsc::Receiver<Outgoing>>,
-    call: Option<stats::Call>,
+    call: Option<call_metrics::Call>,
     client: Weak<Activity>,
     deadline: Option<Instant>,
 }
@@ -198,7 +198,7 @@ struct Gateway<'a> {
     reader: Reader,
     /// The request of a method that has only one.
     payload: Bytes,
-    /// See [`Counted::request`].
+    /// See [`CallObserver::request`].
     logged: &'a OnceLock<Bytes>,
 }
 

@@ -6,8 +6,8 @@ use std::sync::LazyLock;
 use api::Code;
 use prost_reflect::{DescriptorPool, MessageDescriptor};
 
+use crate::call_metrics::Counters;
 use crate::methods;
-use crate::stats::Counters;
 use crate::status::Status;
 
 /// By the path after `/v3/`. The descriptors are decoded at the first request to the gateway.

@@ -7,9 +7,9 @@ use http::StatusCode;
 use http2::Block;
 
 use super::response::{self, CONTENT_TYPE};
+use crate::call_metrics::Counters;
 use crate::metadata::Metadata;
 use crate::methods;
-use crate::stats::Counters;
 use crate::status::Status;
 
 /// gRPC's `TimeoutValue` has at most eight digits and one letter for the unit.

@@ -11,10 +11,10 @@ use super::gunzip::gunzip;
 use super::headers::Encoding;
 use super::response::PREFIX_BYTES;
 use crate::arrival::{self, REQUEST_ARRIVAL_MAX};
+use crate::call_metrics::Counters;
 use crate::config::Config;
 use crate::link::Inbound;
 use crate::memory::{self, Held};
-use crate::stats::Counters;
 use crate::status::Status;
 use crate::stream::Requests;
 

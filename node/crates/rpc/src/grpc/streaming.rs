@@ -2,8 +2,8 @@
 //! thread passes to its [`Outlet`].
 
 use super::response::{self, PREFIX_BYTES};
+use crate::call_metrics::Counters;
 use crate::link::Outbound;
-use crate::stats::Counters;
 use crate::status::Status;
 use crate::stream::{Outgoing, Outlet, Responses};
 

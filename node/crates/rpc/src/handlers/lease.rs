@@ -9,8 +9,8 @@ use prost::Message as _;
 use server::member::access::Credentials;
 
 use crate::admission;
+use crate::client_usage::Chosen;
 use crate::context::{Call, Context};
-use crate::meter::Chosen;
 use crate::spans;
 use crate::status::Status;
 use crate::stream::{Encode, Requests, Responses, Sender};

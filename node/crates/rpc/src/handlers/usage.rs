@@ -15,8 +15,8 @@ use server::member::access::Credentials;
 use tokio::sync::Notify;
 use usage::{Rate, Report, Request, Scan, Space};
 
+use crate::client_usage;
 use crate::context::Context;
-use crate::meter;
 use crate::status::Status;
 
 /// After a scan, the next one waits this many times its duration, so that a console that stays open
@@ -68,7 +68,8 @@ pub(crate) async fn report(
         }
     }
     if request.window_seconds > 0 {
-        let collect = move || (Some(meter::load(request.window_seconds)), meter::watchers());
+        let collect =
+            move || (Some(client_usage::load(request.window_seconds)), client_usage::watchers());
         let collected = tokio::task::spawn_blocking(collect).await;
         (report.load, report.watchers) = collected.map_err(|_| api::Error::Stopped)?;
     }
@@ -154,7 +155,7 @@ pub(crate) fn write(context: &Context, text: &mut Text) {
     fn per_minute(rate: &Rate) -> (&str, u64) {
         (&rate.name, (rate.requests_per_second * 60.0).round() as u64)
     }
-    let load = meter::load(METRICS_WINDOW_SECONDS);
+    let load = client_usage::load(METRICS_WINDOW_SECONDS);
     text.labelled(
         "quorate_usage_prefix_requests_per_minute",
         "gauge",

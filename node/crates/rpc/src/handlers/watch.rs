@@ -22,9 +22,9 @@ use tokio::sync::Notify;
 
 use self::direct::Direct;
 use super::unconfirmed::{AuthVersion, Unconfirmed};
+use crate::client_usage::{Chosen, Listed};
 use crate::context::{Call, Context};
 use crate::limits::Limit;
-use crate::meter::{Chosen, Listed};
 use crate::spans;
 use crate::status::Status;
 use crate::stream::{Encode, Requests, Responses, Room, Sender};

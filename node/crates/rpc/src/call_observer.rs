@@ -9,15 +9,15 @@ use bytes::Bytes;
 use telemetry::trace::Span;
 use tls::Remote;
 
+use crate::call_metrics::{self, Counters};
+use crate::client_usage::Chosen;
 use crate::config::Config;
 use crate::context::{Call, Context};
 use crate::metadata::Metadata;
-use crate::meter::Chosen;
-use crate::stats::{self, Counters};
-use crate::{request_stats, spans};
+use crate::{request_log, spans};
 
 /// A call until its response begins. If it is dropped before, the client has cancelled it.
-pub(crate) struct Counted {
+pub(crate) struct CallObserver {
     remote: Remote,
     /// [`Config::warning_unary_request_duration`]
     slow: Duration,
@@ -27,10 +27,10 @@ pub(crate) struct Counted {
     chosen: OnceLock<Chosen>,
     began: Instant,
     /// `None` once the call is counted, or once its stream counts it.
-    call: Option<stats::Call>,
+    call: Option<call_metrics::Call>,
 }
 
-impl Counted {
+impl CallObserver {
     /// Counts the start of a call that has arrived at `began`.
     pub(crate) fn start(
         method: &'static Counters,
@@ -69,7 +69,7 @@ impl Counted {
     }
 
     /// Passes the counters to a streaming response.
-    pub(crate) fn into_stream(mut self) -> Option<stats::Call> {
+    pub(crate) fn into_stream(mut self) -> Option<call_metrics::Call> {
         let call = self.call.take()?;
         self.count_usage(call.method(), 0, call.elapsed());
         Some(call)
@@ -89,7 +89,7 @@ impl Counted {
         let took = call.elapsed();
         self.count_usage(method, response.map_or(0, <[u8]>::len), took);
         if method.is_unary() {
-            let ended = request_stats::Ended {
+            let ended = request_log::Ended {
                 method,
                 remote: self.remote,
                 took,
@@ -110,7 +110,7 @@ impl Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for CallObserver {
     fn drop(&mut self) {
         self.end(Code::Canceled, None);
     }

@@ -13,7 +13,7 @@ use prost::Message;
 use server::request_text::{of_delete, of_put, of_range, of_txn};
 use tls::Remote;
 
-use crate::stats::Counters;
+use crate::call_metrics::Counters;
 
 /// A completed unary call.
 pub(crate) struct Ended<'a> {
