@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use server::member::access::Credentials;
 
-use crate::context::{Call, Context};
+use crate::context::{CallInfo, Context};
 use crate::rules::{Basis, Needs};
 use crate::status::Status;
 
@@ -24,7 +24,7 @@ const ELECTION_TIMEOUTS: u32 = 2;
 /// Delays a call to a member that has not published itself yet.
 pub(crate) async fn wait_for_start(
     context: &Context,
-    call: &Call,
+    call: &CallInfo,
     is_diagnosis: bool,
 ) -> Result<(), api::Error> {
     let published = context.member.wait_published();
@@ -61,7 +61,11 @@ pub(crate) fn is_joining(context: &Context) -> bool {
 }
 
 /// The checks of etcd's interceptors.
-pub(crate) fn admit(context: &Context, call: &Call, learner_may: bool) -> Result<(), api::Error> {
+pub(crate) fn admit(
+    context: &Context,
+    call: &CallInfo,
+    learner_may: bool,
+) -> Result<(), api::Error> {
     if !learner_may && context.member.state.get().is_learner() {
         return Err(api::Error::NotSupportedForLearner);
     }
@@ -73,7 +77,7 @@ pub(crate) fn admit(context: &Context, call: &Call, learner_may: bool) -> Result
 
 /// With `hasleader`, delays a call while an election is in progress: the clients of a leader that
 /// has stopped reopen their streams just then.
-pub(crate) async fn wait_for_election(context: &Context, call: &Call) {
+pub(crate) async fn wait_for_election(context: &Context, call: &CallInfo) {
     let member = &context.member;
     if call.require_leader
         && member.progress.leader() == 0

@@ -111,10 +111,10 @@ impl Counters {
         version: ClientVersion,
         timed: bool,
         began: Instant,
-    ) -> Call {
+    ) -> CountedCall {
         self.started.fetch_add(1, Ordering::Relaxed);
         version.count(self.is_unary());
-        Call { method: self, began, timed, ended: false, span: Span::default() }
+        CountedCall { method: self, began, timed, ended: false, span: Span::default() }
     }
 
     /// Counts a received message.
@@ -140,11 +140,11 @@ impl Counters {
     }
 }
 
-/// A call between its start and its end. If it is dropped before [`Call::end`], the client has
+/// A call between its start and its end. If it is dropped before [`CountedCall::end`], the client has
 /// cancelled it or has disconnected, and it is counted as cancelled: each started call is also
 /// counted as handled.
 #[derive(Debug)]
-pub(crate) struct Call {
+pub(crate) struct CountedCall {
     method: &'static Counters,
     began: Instant,
     timed: bool,
@@ -153,7 +153,7 @@ pub(crate) struct Call {
     pub span: Span,
 }
 
-impl Call {
+impl CountedCall {
     pub(crate) fn method(&self) -> &'static Counters {
         self.method
     }
@@ -179,7 +179,7 @@ impl Call {
     }
 }
 
-impl Drop for Call {
+impl Drop for CountedCall {
     fn drop(&mut self) {
         self.end(Code::Canceled);
     }
@@ -317,7 +317,7 @@ mod tests {
             Counters::new("etcdserverpb.Maintenance", "Downgrade", Kind::Unary);
         let method = &METHOD;
         let handled = |code| method.handled[code as usize].load(Ordering::Relaxed);
-        let call = || Call {
+        let call = || CountedCall {
             method,
             began: Instant::now(),
             timed: false,

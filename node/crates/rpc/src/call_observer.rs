@@ -12,7 +12,7 @@ use tls::Remote;
 use crate::call_metrics::{self, Counters};
 use crate::client_usage::Chosen;
 use crate::config::Config;
-use crate::context::{Call, Context};
+use crate::context::{CallInfo, Context};
 use crate::metadata::Metadata;
 use crate::{request_log, spans};
 
@@ -27,7 +27,7 @@ pub(crate) struct CallObserver {
     chosen: OnceLock<Chosen>,
     began: Instant,
     /// `None` once the call is counted, or once its stream counts it.
-    call: Option<call_metrics::Call>,
+    call: Option<call_metrics::CountedCall>,
 }
 
 impl CallObserver {
@@ -50,7 +50,7 @@ impl CallObserver {
     }
 
     /// Sets the client for which the call counts.
-    pub(crate) fn identify(&self, context: &Context, call: &Call) {
+    pub(crate) fn identify(&self, context: &Context, call: &CallInfo) {
         if let Some(chosen) = Chosen::of(context, call, self.began) {
             let _ = self.chosen.set(chosen);
         }
@@ -69,7 +69,7 @@ impl CallObserver {
     }
 
     /// Passes the counters to a streaming response.
-    pub(crate) fn into_stream(mut self) -> Option<call_metrics::Call> {
+    pub(crate) fn into_stream(mut self) -> Option<call_metrics::CountedCall> {
         let call = self.call.take()?;
         self.count_usage(call.method(), 0, call.elapsed());
         Some(call)

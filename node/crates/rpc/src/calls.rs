@@ -33,10 +33,10 @@ pub(crate) struct Calls<'a, K, T> {
 struct Slot<'a, K, T> {
     signal: Arc<Signal>,
     waker: Waker,
-    call: Option<Call<'a, K, T>>,
+    call: Option<ScheduledCall<'a, K, T>>,
 }
 
-struct Call<'a, K, T> {
+struct ScheduledCall<'a, K, T> {
     key: K,
     deadline: Option<Instant>,
     stage: Stage<'a, T>,
@@ -115,7 +115,7 @@ impl<'a, K: Copy, T> Calls<'a, K, T> {
             });
             Slot { waker: signal.clone().into(), signal, call: None }
         });
-        slot.call = Some(Call { key, deadline, stage: Stage::New(call) });
+        slot.call = Some(ScheduledCall { key, deadline, stage: Stage::New(call) });
         if slot.signal.queue() {
             self.runnable.push_back(index);
         }
@@ -201,7 +201,7 @@ impl<'a, K: Copy, T> Calls<'a, K, T> {
     fn poll(&mut self, index: usize, start: impl FnOnce(K, T) -> BoxFuture<'a, ()>) -> Option<K> {
         let slot = self.slots.get_mut(index)?.as_mut()?;
         slot.signal.is_queued.swap(false, Ordering::AcqRel);
-        let Call { key, deadline, stage } = slot.call.take()?;
+        let ScheduledCall { key, deadline, stage } = slot.call.take()?;
         let (mut future, is_new) = match stage {
             Stage::New(call) => (start(key, call), true),
             Stage::Waiting(future) => (future, false),
@@ -218,7 +218,7 @@ impl<'a, K: Copy, T> Calls<'a, K, T> {
         if let Some(deadline) = deadline.filter(|_| is_new) {
             self.deadlines.insert((deadline, index));
         }
-        slot.call = Some(Call { key, deadline, stage: Stage::Waiting(future) });
+        slot.call = Some(ScheduledCall { key, deadline, stage: Stage::Waiting(future) });
         None
     }
 }

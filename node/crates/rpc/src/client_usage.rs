@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tls::Remote;
 use usage::{Client, Load, Sample, Sampler, Traffic, Watchers};
 
-use crate::context::{Call, Context};
+use crate::context::{CallInfo, Context};
 
 /// Clients in a list of watchers; the others have fewer, and lag less.
 const WATCHING_CLIENTS_MAX: usize = 1000;
@@ -50,7 +50,7 @@ pub(crate) struct Listed(u64);
 impl Chosen {
     /// `None` if usage is switched off, or if another call stands for this one.
     #[inline]
-    pub(crate) fn of(context: &Context, call: &Call, began: Instant) -> Option<Self> {
+    pub(crate) fn of(context: &Context, call: &CallInfo, began: Instant) -> Option<Self> {
         if !context.config.has_usage {
             return None;
         }
@@ -76,7 +76,11 @@ impl Chosen {
 
 impl Listed {
     /// Counts the watchers of a stream for its client. `None` if usage is switched off.
-    pub(crate) fn of(context: &Context, call: &Call, stream: &Arc<WatchStream>) -> Option<Self> {
+    pub(crate) fn of(
+        context: &Context,
+        call: &CallInfo,
+        stream: &Arc<WatchStream>,
+    ) -> Option<Self> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         context.config.has_usage.then(|| {
             let id = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -88,7 +92,7 @@ impl Listed {
 }
 
 impl Caller {
-    fn of(context: &Context, call: &Call) -> Self {
+    fn of(context: &Context, call: &CallInfo) -> Self {
         Self { name: context.member.name_of(&call.credentials), remote: call.remote }
     }
 

@@ -20,7 +20,7 @@ pub struct Context {
 
 /// The metadata that every call can have.
 #[derive(Debug)]
-pub(crate) struct Call {
+pub(crate) struct CallInfo {
     /// `hasleader: true`: the call fails when there is no leader.
     pub require_leader: bool,
     /// The token or certificate name as the client sent it. The token is not verified yet.

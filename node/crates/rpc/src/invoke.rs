@@ -13,7 +13,7 @@ use server::reconfig_check::digest::Digest;
 
 use crate::admission;
 use crate::config::Config;
-use crate::context::{Call, ChangeOptions, Context};
+use crate::context::{CallInfo, ChangeOptions, Context};
 use crate::memory::Held;
 use crate::rules::Rules;
 use crate::status::Status;
@@ -60,7 +60,7 @@ pub(crate) trait Front {
 /// A call with one request and one response.
 pub(crate) async fn unary<F, Q, R, H>(
     context: Arc<Context>,
-    call: Call,
+    call: CallInfo,
     front: F,
     rules: &Rules<Q>,
     handler: impl FnOnce(Arc<Context>, Credentials, Q) -> H,
@@ -86,7 +86,7 @@ where
 /// [`unary`] for a membership change, whose handler also takes [`ChangeOptions`].
 pub(crate) async fn unary_with_options<F, Q, R, H>(
     context: Arc<Context>,
-    call: Call,
+    call: CallInfo,
     front: F,
     rules: &Rules<Q>,
     handler: impl FnOnce(Arc<Context>, Credentials, Q, ChangeOptions) -> H,
@@ -105,7 +105,7 @@ where
 /// [`unary`] for a handler that also returns the digest of the membership.
 pub(crate) async fn unary_with_digest<F, Q, R, H>(
     context: Arc<Context>,
-    call: Call,
+    call: CallInfo,
     front: F,
     rules: &Rules<Q>,
     handler: impl FnOnce(Arc<Context>, Credentials, Q) -> H,
@@ -133,7 +133,7 @@ where
 /// A call with one request and a stream of responses.
 pub(crate) async fn server_stream<F, Q, R, H>(
     context: Arc<Context>,
-    call: Call,
+    call: CallInfo,
     front: F,
     rules: &Rules<Q>,
     handler: impl FnOnce(Arc<Context>, Credentials, Q, Encode<R>) -> H,
@@ -154,10 +154,10 @@ where
 /// [`server_stream`] for a stream that lasts, and whose handler therefore applies `hasleader` itself.
 pub(crate) async fn lasting_server_stream<F, Q, R, H>(
     context: Arc<Context>,
-    call: Call,
+    call: CallInfo,
     front: F,
     rules: &Rules<Q>,
-    handler: impl FnOnce(Arc<Context>, Call, Q, Encode<R>) -> H,
+    handler: impl FnOnce(Arc<Context>, CallInfo, Q, Encode<R>) -> H,
 ) -> Result<F::Response, Status>
 where
     F: Front,
@@ -170,7 +170,7 @@ where
     let remote = call.remote;
     let span = call.span.clone();
     let handler = |context, credentials, request, encode| {
-        let call = Call { require_leader, credentials, span, remote };
+        let call = CallInfo { require_leader, credentials, span, remote };
         handler(context, call, request, encode)
     };
     server_stream(context, call, front, rules, handler).await
@@ -180,10 +180,10 @@ where
 /// cannot depend on one.
 pub(crate) async fn bidi_stream<F, R, H>(
     context: Arc<Context>,
-    call: Call,
+    call: CallInfo,
     front: F,
     rules: &Rules<()>,
-    handler: impl FnOnce(Arc<Context>, Call, F::Requests, Encode<R>) -> H,
+    handler: impl FnOnce(Arc<Context>, CallInfo, F::Requests, Encode<R>) -> H,
 ) -> Result<F::Response, Status>
 where
     F: Front,
@@ -198,7 +198,7 @@ where
 
 async fn admit_and_permit<Q>(
     context: &Context,
-    call: &Call,
+    call: &CallInfo,
     rules: &Rules<Q>,
     request: &Q,
 ) -> Result<(), api::Error> {

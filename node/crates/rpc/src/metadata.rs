@@ -10,7 +10,7 @@ use telemetry::trace::Span;
 use tls::Remote;
 
 use crate::call_metrics::ClientVersion;
-use crate::context::{Call, ChangeOptions};
+use crate::context::{CallInfo, ChangeOptions};
 use crate::status::Status;
 
 /// The digest of the membership (`docs/membership.md`): response metadata of `MemberList`, and
@@ -89,12 +89,12 @@ impl Metadata {
         common_name: Option<&Arc<str>>,
         remote: Remote,
         span: Span,
-    ) -> Result<Call, Status> {
+    ) -> Result<CallInfo, Status> {
         if matches!(self.version, Some((_, false))) {
             return Err(api::Error::InvalidClientApiVersion.into());
         }
         let common_name = common_name.filter(|_| !self.is_forwarded).cloned();
-        Ok(Call {
+        Ok(CallInfo {
             require_leader: self.require_leader == Some(true),
             credentials: Credentials::new(self.token.clone(), common_name),
             span,

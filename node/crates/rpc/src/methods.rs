@@ -22,7 +22,7 @@ use api::{v3electionpb, v3lockpb};
 
 use crate::admission;
 use crate::call_metrics::{Counters, Kind};
-use crate::context::{Call, Context};
+use crate::context::{CallInfo, Context};
 use crate::handlers::{auth, cluster, election, kv, lease, lock, maintenance, usage, watch};
 use crate::invoke::{self, Front};
 use crate::rules::Basis::{CaughtUp, Current, Own};
@@ -68,7 +68,7 @@ macro_rules! methods {
     ) => {
         async fn $function<F: Front>(
             $context: Arc<Context>,
-            $call: Call,
+            $call: CallInfo,
             $service_name: &str,
             $method_name: &str,
             $front: F,
@@ -295,7 +295,7 @@ impl Method {
 /// the handler of its method.
 pub(crate) async fn dispatch<F: Front>(
     context: Arc<Context>,
-    call: Call,
+    call: CallInfo,
     service: &str,
     name: &str,
     front: F,

@@ -136,7 +136,7 @@ pub(super) struct Lines {
     first: Option<Outgoing>,
     /// `None` after the end.
     receiver: Option<mpsc::Receiver<Outgoing>>,
-    call: Option<call_metrics::Call>,
+    call: Option<call_metrics::CountedCall>,
     client: Weak<Activity>,
     deadline: Option<Instant>,
 }

@@ -22,7 +22,7 @@ use super::mutex::requests::{self, Prefix};
 use super::mutex::watcher::Watcher;
 use super::mutex::{self, retry::retry, without_code};
 use crate::admission;
-use crate::context::{Call, Context};
+use crate::context::{CallInfo, Context};
 use crate::memory::LockMemory;
 use crate::status::Status;
 use crate::stream::{Encode, Responses, Room, Sender};
@@ -135,7 +135,7 @@ async fn read_leader(
 /// `Election.Observe`: the present leader, each of its values, and each later leader.
 pub(crate) async fn observe(
     context: Arc<Context>,
-    call: Call,
+    call: CallInfo,
     request: LeaderRequest,
     encode: Encode<LeaderResponse>,
 ) -> Result<Responses, Status> {

@@ -10,7 +10,7 @@ use server::member::access::Credentials;
 
 use crate::admission;
 use crate::client_usage::Chosen;
-use crate::context::{Call, Context};
+use crate::context::{CallInfo, Context};
 use crate::spans;
 use crate::status::Status;
 use crate::stream::{Encode, Requests, Responses, Sender};
@@ -103,7 +103,7 @@ pub(crate) async fn leases(
 /// 0.
 pub(crate) async fn keep_alive(
     context: Arc<Context>,
-    call: Call,
+    call: CallInfo,
     mut requests: impl Requests,
     encode: Encode<pb::LeaseKeepAliveResponse>,
 ) -> Result<Responses, Status> {
@@ -124,7 +124,7 @@ pub(crate) async fn keep_alive(
 /// Renews a lease for each request, until the client sends no more.
 async fn renew_all(
     context: &Context,
-    call: &Call,
+    call: &CallInfo,
     requests: &mut impl Requests,
     sender: &Sender<pb::LeaseKeepAliveResponse>,
 ) -> Result<(), Status> {

@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 use self::direct::Direct;
 use super::unconfirmed::{AuthVersion, Unconfirmed};
 use crate::client_usage::{Chosen, Listed};
-use crate::context::{Call, Context};
+use crate::context::{CallInfo, Context};
 use crate::limits::Limit;
 use crate::spans;
 use crate::status::Status;
@@ -40,7 +40,7 @@ const ANSWERS_WAITING_MAX: usize = 16;
 /// `Watch.Watch`
 pub(crate) async fn watch(
     context: Arc<Context>,
-    call: Call,
+    call: CallInfo,
     requests: impl Requests,
     encode: Encode<pb::WatchResponse>,
 ) -> Result<Responses, Status> {
@@ -54,7 +54,7 @@ pub(crate) async fn watch(
 
 async fn serve(
     context: &Arc<Context>,
-    call: Call,
+    call: CallInfo,
     requests: impl Requests,
     sender: &Sender<pb::WatchResponse>,
 ) -> Result<(), Status> {
@@ -102,7 +102,7 @@ async fn remove_in_turn(stream: Arc<WatchStream>) {
 /// Returns when the client has reset the stream.
 async fn read_requests(
     context: &Context,
-    call: &Call,
+    call: &CallInfo,
     unconfirmed: &Unconfirmed,
     stream: &WatchStream,
     mut requests: impl Requests,
