@@ -8,7 +8,6 @@ mod exposition;
 mod health;
 pub(crate) mod over_http2;
 pub(crate) mod response;
-mod scrapes;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -20,7 +19,7 @@ use crate::config::{Config, Serves};
 use crate::connections::{self, Connection};
 use crate::context::Context;
 use crate::handlers::usage;
-use crate::{call_metrics, limits, memory, methods, spans, unread};
+use crate::{call_metrics, http_metrics, limits, memory, methods, spans, unread};
 
 /// The prefix of the paths of profiles.
 const PROFILES: &str = "/debug/pprof/";
@@ -136,7 +135,7 @@ async fn metrics_or_health(
 
 /// The text of `/metrics`.
 fn metrics(context: &Context) -> String {
-    let scrape = scrapes::Scrape::begin();
+    let scrape = http_metrics::Scrape::begin();
     let methods = methods::all_counters();
     let mut text = metrics::Text::default();
     call_metrics::write(&mut text, &methods);

@@ -15,13 +15,10 @@
 //! applied that deletion yet, so **confirming** reads the key after a read index.
 //!
 //! - [`requests`]: the keys and the transactions.
-//! - [`queue`]: decides whose turn it is; pure.
 //! - [`watcher`], [`waiting`]: keep one queue for each lock up to date.
-//! - [`claims`]: decides whether an abandoned call may delete a key that other calls use too.
 //! - [`mod@retry`]: repeats a step across a change of the raft leader.
+//! - [`crate::locks`]: the queues, and the claims that decide who may delete a key.
 
-mod claims;
-mod queue;
 pub(super) mod requests;
 pub(super) mod retry;
 mod waiting;
@@ -39,13 +36,13 @@ use bytes::Bytes;
 use server::member::access::Credentials;
 use tokio::sync::{Semaphore, oneshot};
 
-use self::claims::{Claim, Share};
-use self::queue::Turn;
 use self::requests::{Contender, Enqueued};
 use self::retry::retry;
 use super::{kv, lease};
 use crate::admission;
 use crate::context::Context;
+use crate::locks::claims::{Claim, Share};
+use crate::locks::queue::Turn;
 use crate::memory::LockMemory;
 use crate::rules::{Basis, Needs};
 use crate::status::Status;

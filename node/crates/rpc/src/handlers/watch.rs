@@ -6,7 +6,6 @@
 //! applier may send events instead (`direct`).
 
 mod direct;
-mod relay;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,10 +24,9 @@ use super::unconfirmed::{AuthVersion, Unconfirmed};
 use crate::client_usage::{Chosen, Listed};
 use crate::context::{CallInfo, Context};
 use crate::limits::Limit;
-use crate::spans;
 use crate::status::Status;
 use crate::stream::{Encode, Requests, Responses, Room, Sender};
-use crate::{admission, memory};
+use crate::{admission, memory, relay, spans};
 
 /// Encoded responses between the stream's queue and the socket.
 const RESPONSES_WAITING: usize = 16;

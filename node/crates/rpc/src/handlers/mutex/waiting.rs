@@ -12,11 +12,11 @@ use mvcc::watch::Response;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::queue::{Keys, Queue, Ticket, Turn};
 use super::requests::{Contender, Prefix};
 use super::watcher::Watcher;
 use crate::context::Context;
 use crate::handlers::kv;
+use crate::locks::queue::{Keys, Queue, Ticket, Turn};
 use crate::memory::LockMemory;
 use crate::status::Status;
 

@@ -8,17 +8,17 @@ static IN_FLIGHT: AtomicU64 = AtomicU64::new(0);
 static ANSWERED: AtomicU64 = AtomicU64::new(0);
 
 /// A request for the metrics, which counts as answered when it is dropped.
-pub(super) struct Scrape(());
+pub(crate) struct Scrape(());
 
 impl Scrape {
     /// Counts a request as in flight.
-    pub(super) fn begin() -> Scrape {
+    pub(crate) fn begin() -> Scrape {
         IN_FLIGHT.fetch_add(1, Relaxed);
         Scrape(())
     }
 
     /// Writes the counters. A scrape cannot fail here, but etcd has a series for two errors.
-    pub(super) fn write(&self, text: &mut Text) {
+    pub(crate) fn write(&self, text: &mut Text) {
         text.gauge(
             "promhttp_metric_handler_requests_in_flight",
             "Requests for the metrics that are being answered.",

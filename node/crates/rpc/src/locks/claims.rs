@@ -24,7 +24,7 @@ static CLAIMS: Mutex<Claims> = Mutex::new(Claims::new());
 
 /// The last write of this member to a key.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Claim {
+pub(crate) struct Claim {
     pub created: i64,
     pub modified: i64,
     /// Whether it is certain that no call has returned the key.
@@ -34,7 +34,7 @@ pub(super) struct Claim {
 }
 
 /// The part of one call in the claim of its key. The call must end with [`Share::leave`].
-pub(super) struct Share(Bytes);
+pub(crate) struct Share(Bytes);
 
 struct Claims {
     /// The keys of the calls in progress.
@@ -51,13 +51,13 @@ struct Calls {
 
 impl Share {
     /// Begins a call with this key.
-    pub(super) fn of(key: Bytes) -> Self {
+    pub(crate) fn of(key: Bytes) -> Self {
         CLAIMS.lock().keys.entry(key.clone()).or_default().count += 1;
         Self(key)
     }
 
     /// Records a write, unless a later one is recorded.
-    pub(super) fn claim(&self, new: Claim) {
+    pub(crate) fn claim(&self, new: Claim) {
         if let Some(calls) = CLAIMS.lock().keys.get_mut(&self.0)
             && calls.claim.as_ref().is_none_or(|claim| claim.modified < new.modified)
         {
@@ -66,7 +66,7 @@ impl Share {
     }
 
     /// Moves the claim from one mod revision to the next one of the key.
-    pub(super) fn rewritten(&self, before: i64, after: i64) {
+    pub(crate) fn rewritten(&self, before: i64, after: i64) {
         if let Some(claim) = CLAIMS.lock().claim(&self.0)
             && claim.modified == before
         {
@@ -75,7 +75,7 @@ impl Share {
     }
 
     /// Whether no deletion of the key in this state can be under way.
-    pub(super) fn is_safe(&self, kv: &KeyValue) -> bool {
+    pub(crate) fn is_safe(&self, kv: &KeyValue) -> bool {
         let mut claims = CLAIMS.lock();
         let claim = claims.claim(&self.0);
         claim.is_some_and(|claim| claim.modified == kv.mod_revision)
@@ -84,7 +84,7 @@ impl Share {
 
     /// Calls `send`, and records that the key was returned if that succeeds. Both happen in one step,
     /// because the client's next call may arrive on another thread.
-    pub(super) fn grant(&self, created: i64, send: impl FnOnce() -> bool) {
+    pub(crate) fn grant(&self, created: i64, send: impl FnOnce() -> bool) {
         let mut claims = CLAIMS.lock();
         if !send() {
             return;
@@ -97,7 +97,7 @@ impl Share {
     }
 
     /// Ends the call. Returns the claim if the caller must delete the key.
-    pub(super) fn leave(&self) -> Option<Claim> {
+    pub(crate) fn leave(&self) -> Option<Claim> {
         let mut claims = CLAIMS.lock();
         let calls = claims.keys.get_mut(&self.0)?;
         calls.count -= 1;

@@ -15,7 +15,7 @@ const KEY_OVERHEAD_BYTES: usize = 192;
 
 /// How a wait ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Turn {
+pub(crate) enum Turn {
     /// No key of the lock is older than that of the waiter.
     First,
     /// The key was deleted. It may exist again, with another create revision.
@@ -24,7 +24,7 @@ pub(super) enum Turn {
 
 /// Identifies a waiter. Several can wait with the same key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Ticket {
+pub(crate) struct Ticket {
     /// The create revision of its key.
     pub created: i64,
     pub id: u64,
@@ -32,7 +32,7 @@ pub(super) struct Ticket {
 
 /// The keys of a lock at one revision.
 #[derive(Default)]
-pub(super) struct Keys {
+pub(crate) struct Keys {
     /// 0 until the keys have been read.
     revision: i64,
     created: BTreeMap<Bytes, i64>,
@@ -41,14 +41,14 @@ pub(super) struct Keys {
 }
 
 /// The keys of a lock, and its waiters of type `W`.
-pub(super) struct Queue<W> {
+pub(crate) struct Queue<W> {
     keys: Keys,
     waiters: BTreeMap<Ticket, (Bytes, W)>,
 }
 
 impl Keys {
     /// `kvs` are all keys of the lock at `revision`.
-    pub(super) fn new(revision: i64, kvs: &[KeyValue]) -> Self {
+    pub(crate) fn new(revision: i64, kvs: &[KeyValue]) -> Self {
         let mut keys = Self { revision, ..Self::default() };
         for kv in kvs {
             keys.insert(kv);
@@ -101,7 +101,7 @@ impl<W> Default for Queue<W> {
 
 impl<W> Queue<W> {
     /// Adds a waiter, or returns its turn if that is decided already.
-    pub(super) fn join(&mut self, ticket: Ticket, key: Bytes, waiter: W) -> Option<Turn> {
+    pub(crate) fn join(&mut self, ticket: Ticket, key: Bytes, waiter: W) -> Option<Turn> {
         let turn = self.keys.turn(&key, ticket.created);
         if turn.is_none() {
             self.waiters.insert(ticket, (key, waiter));
@@ -110,19 +110,19 @@ impl<W> Queue<W> {
     }
 
     /// Removes a waiter. Its key keeps its place until it is deleted.
-    pub(super) fn leave(&mut self, ticket: Ticket) {
+    pub(crate) fn leave(&mut self, ticket: Ticket) {
         self.waiters.remove(&ticket);
     }
 
     /// Replaces the keys. Removes and returns the waiters whose turn is decided.
-    pub(super) fn replace(&mut self, keys: Keys) -> Vec<(W, Turn)> {
+    pub(crate) fn replace(&mut self, keys: Keys) -> Vec<(W, Turn)> {
         self.keys = keys;
         self.take_decided(0..=i64::MAX).collect()
     }
 
     /// Applies the changes of whole revisions, in order, except for those that the keys already
     /// include. Removes and returns the waiters whose turn is decided.
-    pub(super) fn apply<'a>(
+    pub(crate) fn apply<'a>(
         &mut self,
         changes: impl Iterator<Item = &'a Change>,
     ) -> Vec<(W, Turn)> {
@@ -145,17 +145,17 @@ impl<W> Queue<W> {
     }
 
     /// Whether no call waits.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.waiters.is_empty()
     }
 
     /// The memory of the keys.
-    pub(super) fn key_bytes(&self) -> usize {
+    pub(crate) fn key_bytes(&self) -> usize {
         self.keys.bytes
     }
 
     /// All waiters, the oldest first.
-    pub(super) fn into_waiters(self) -> impl Iterator<Item = W> {
+    pub(crate) fn into_waiters(self) -> impl Iterator<Item = W> {
         self.waiters.into_values().map(|(_, waiter)| waiter)
     }
 

@@ -19,7 +19,7 @@ thread_local! {
 }
 
 /// Returns a function that notifies a task of the current runtime from any thread.
-pub(super) fn wake(stream: Arc<Notify>) -> Wake {
+pub(crate) fn wake(stream: Arc<Notify>) -> Wake {
     let due = DUE.with(Arc::clone);
     let runtime = Handle::current();
     Box::new(move || {
