@@ -51,6 +51,14 @@ const HTTP1_HEADERS_MAX: usize = 1024;
 /// The pause after a failed accept, for example when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
+/// The stop of the member, for a listener and its connections.
+#[derive(Clone)]
+struct Stop {
+    signal: watch::Receiver<Option<String>>,
+    /// How long open calls and their responses may take afterwards.
+    grace: Duration,
+}
+
 /// Serves `listener` on the current runtime until the member stops. Then it accepts no new
 /// connections, sends GOAWAY on the open ones, and waits up to `grace` for their calls and responses.
 ///
@@ -64,7 +72,7 @@ pub async fn serve(
 ) -> std::io::Result<()> {
     let listener = listener.serve()?;
     memory::share_out(context.member.state.get().mvcc.watch_hub());
-    let mut stop = context.member.lifecycle.stopping();
+    let mut stop = Stop { signal: context.member.lifecycle.stopping(), grace };
     let tasks = tokio_util::task::TaskTracker::new();
     loop {
         let accepted = tokio::select! {
@@ -72,7 +80,7 @@ pub async fn serve(
                 connections::room(serves).await;
                 listener.accept().await
             } => accepted,
-            () = stopped(&mut stop) => break,
+            () = stop.begun() => break,
         };
         let (socket, peer) = match accepted {
             Ok(accepted) => accepted,
@@ -100,7 +108,7 @@ pub async fn serve(
                 opened = opening => opened,
                 // The client may never send anything.
                 () = open.must_close() => return,
-                () = stopped(&mut stop) => return,
+                () = stop.begun() => return,
             };
             let Some((opened, is_http2, unread)) = opened else {
                 return;
@@ -116,16 +124,16 @@ pub async fn serve(
                 lasting_calls: Arc::default(),
             };
             let _tls_memory = client.is_tls.then(|| client.footprint.charge(footprint::TLS_BYTES));
-            let input = (opened.stream, unread);
+            let socket = opened.stream;
             if !is_http2 {
                 let serving =
-                    serve_http1(&context, serves, (&client, &open), input, &mut stop, grace);
+                    serve_http1(&context, serves, &client, &open, socket, unread, &mut stop);
                 return Box::pin(serving).await;
             }
             let task = std::future::poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
-            let session = Session::new(&context, serves, (&client, &open), input, task);
+            let session = Session::new(&context, serves, &client, &open, socket, unread, task);
             let shut_down = |session: Pin<&mut Session<'_>>| session.get_mut().shut_down();
-            if let Some(error) = drive(session, shut_down, &open, &mut stop, grace).await
+            if let Some(error) = drive(session, shut_down, &open, &mut stop).await
                 && error.kind() != std::io::ErrorKind::UnexpectedEof
             {
                 tracing::debug!(%error, %peer, "client connection ended");
@@ -181,10 +189,11 @@ fn may_be_http1(first: &[u8]) -> bool {
 async fn serve_http1(
     context: &Arc<Context>,
     serves: Serves,
-    (client, open): (&Connection, &OpenConnection),
-    (socket, unread): (Socket, Vec<u8>),
-    stop: &mut watch::Receiver<Option<String>>,
-    grace: Duration,
+    client: &Connection,
+    open: &OpenConnection,
+    socket: Socket,
+    unread: Vec<u8>,
+    stop: &mut Stop,
 ) {
     let brief_requests = Arc::new(());
     let service = hyper::service::service_fn(|request: http::Request<_>| {
@@ -213,11 +222,11 @@ async fn serve_http1(
         .title_case_headers(true)
         .serve_connection(socket, service)
         .with_upgrades();
-    match drive(connection, |connection| connection.graceful_shutdown(), open, stop, grace).await {
+    match drive(connection, |connection| connection.graceful_shutdown(), open, stop).await {
         Some(Err(error)) => {
             tracing::debug!(%error, peer = %client.remote, "client connection ended")
         }
-        Some(Ok(())) => Box::pin(serve_upgraded(client, open, stop, grace)).await,
+        Some(Ok(())) => Box::pin(serve_upgraded(client, open, stop)).await,
         None => {}
     }
 }
@@ -227,17 +236,16 @@ async fn drive<C: Future>(
     connection: C,
     shut_down: fn(Pin<&mut C>),
     open: &OpenConnection,
-    stop: &mut watch::Receiver<Option<String>>,
-    grace: Duration,
+    stop: &mut Stop,
 ) -> Option<C::Output> {
     let mut connection = pin!(connection);
     tokio::select! {
         biased;
-        () = stopped(stop) => {
+        () = stop.begun() => {
             shut_down(connection.as_mut());
             tokio::select! {
                 result = connection => Some(result),
-                () = answered(open, grace) => None,
+                () = answered(open, stop.grace) => None,
             }
         }
         () = open.must_close() => {
@@ -250,12 +258,7 @@ async fn drive<C: Future>(
 }
 
 /// Serves the websocket that a connection has become, if any. It still counts as open.
-async fn serve_upgraded(
-    client: &Connection,
-    open: &OpenConnection,
-    stop: &mut watch::Receiver<Option<String>>,
-    grace: Duration,
-) {
+async fn serve_upgraded(client: &Connection, open: &OpenConnection, stop: &mut Stop) {
     let Some(mut websocket) = client.after_upgrade.lock().take() else {
         return;
     };
@@ -263,9 +266,9 @@ async fn serve_upgraded(
         () = &mut websocket => {}
         () = open.must_close() => {}
         // An endless stream ends at the same signal, with an error for the client.
-        () = stopped(stop) => tokio::select! {
+        () = stop.begun() => tokio::select! {
             () = websocket => {}
-            () = answered(open, grace) => {}
+            () = answered(open, stop.grace) => {}
         },
     }
 }
@@ -276,7 +279,9 @@ async fn answered(open: &OpenConnection, grace: Duration) {
     tokio::time::sleep(FLUSH).await;
 }
 
-/// Returns when the member stops.
-async fn stopped(stop: &mut watch::Receiver<Option<String>>) {
-    let _ = stop.wait_for(Option::is_some).await;
+impl Stop {
+    /// Returns when the member stops.
+    async fn begun(&mut self) {
+        let _ = self.signal.wait_for(Option::is_some).await;
+    }
 }

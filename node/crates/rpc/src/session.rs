@@ -90,8 +90,10 @@ impl<'a> Session<'a> {
     pub(crate) fn new(
         context: &'a Arc<Context>,
         serves: Serves,
-        (client, open): (&'a Connection, &'a OpenConnection),
-        (socket, unread): (Socket, Vec<u8>),
+        client: &'a Connection,
+        open: &'a OpenConnection,
+        socket: Socket,
+        unread: Vec<u8>,
         task: Waker,
     ) -> Self {
         let settings = settings(&context.config, serves.is_grpc_go(client.is_tls));

@@ -165,7 +165,7 @@ impl Lines {
                     call.method().send(message.len());
                 }
                 let json = Json::new(&self.route.response, message);
-                return Some(json.whole((r#"{"result":"#, "}\n"), &self.client).await);
+                return Some(json.whole(r#"{"result":"#, "}\n", &self.client).await);
             }
             Ok(Some(Outgoing::End(Ok(())))) => {
                 self.end(Code::OK);

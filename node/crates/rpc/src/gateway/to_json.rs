@@ -59,7 +59,8 @@ impl Json {
     /// does not wait for memory: it replaces the message, which has waited.
     pub(super) async fn whole(
         mut self,
-        (before, after): (&str, &str),
+        before: &str,
+        after: &str,
         client: &Weak<Activity>,
     ) -> Bytes {
         let mut text = Vec::with_capacity(capacity(self.rest_bytes()));

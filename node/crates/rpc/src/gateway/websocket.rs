@@ -219,7 +219,7 @@ async fn respond(
             }
         }
         Reply::Message(json, _) => {
-            let text = json.whole(("", ""), &client.activity).await;
+            let text = json.whole("", "", &client.activity).await;
             send_line(output, &text).await?;
         }
         Reply::Failed(status) => send_line(output, to_json::error(&status).as_bytes()).await?,
