@@ -3,14 +3,16 @@
 
 use std::path::Path;
 
-/// Raises the limit of open files, and passes the limits to the client port.
-pub(crate) fn apply() {
-    rpc::set_open_files(platform::raise_open_files());
+/// Raises the limit of open files, and returns the limits for the client port.
+pub(crate) fn apply() -> rpc::ProcessLimits {
+    let open_files = platform::raise_open_files();
+    tls::set_open_files(open_files);
     let go_limit = std::env::var("GOMEMLIMIT").ok();
-    match memory_bytes(Path::new("/"), go_limit.as_deref()) {
-        Some(bytes) => rpc::set_process_bytes(bytes),
-        None => tracing::warn!("the memory of this machine is unknown: 2 GiB are assumed"),
+    let memory_bytes = memory_bytes(Path::new("/"), go_limit.as_deref());
+    if memory_bytes.is_none() {
+        tracing::warn!("the memory of this machine is unknown: 2 GiB are assumed");
     }
+    rpc::ProcessLimits { open_files: Some(open_files), memory_bytes }
 }
 
 /// The size limit of a response, for the applier, which collects those of writes.

@@ -50,7 +50,7 @@ pub(crate) enum Stopped {
 
 /// Runs a member until a signal, its removal or an error stops it.
 pub(crate) fn run(mut config: Config) -> Result<Stopped> {
-    process_limits::apply();
+    let limits = process_limits::apply();
     // Dropped last, which sends the remaining spans.
     let exporter = config.tracing.as_ref().map(telemetry::trace::start);
     let _exporter = exporter.transpose().context("the exporter of spans")?;
@@ -97,7 +97,8 @@ pub(crate) fn run(mut config: Config) -> Result<Stopped> {
         return Err(error);
     }
     drop(starting);
-    let servers = serve_clients(&config.rpc, &running, surroundings.serving_runtimes, clients)?;
+    let servers =
+        serve_clients(&config.rpc, limits, &running, surroundings.serving_runtimes, clients)?;
 
     let mut signals = peers_runtime.block_on(async { Signals::listen() })?;
     let reason = peers_runtime.block_on(until_stopped(&running, &config.listeners, &mut signals));
@@ -334,10 +335,12 @@ fn runtime() -> std::io::Result<Runtime> {
 /// Starts the serving threads. Each accepts connections on all client ports.
 fn serve_clients(
     config: &rpc::Config,
+    limits: rpc::ProcessLimits,
     running: &Running,
     threads: u8,
     clients: Vec<(Serves, Listener)>,
 ) -> Result<Vec<JoinHandle<()>>> {
+    let shared = Arc::new(rpc::Shared::new(limits));
     let mut servers = Vec::new();
     for index in 0..threads {
         let listeners = clients
@@ -345,13 +348,14 @@ fn serve_clients(
             .map(|(serves, listener)| Ok((*serves, listener.try_clone()?)))
             .collect::<std::io::Result<Vec<_>>>()
             .context("a listener's descriptor cannot be duplicated")?;
-        servers.push(serve(config, running, index, listeners)?);
+        servers.push(serve(config, shared.clone(), running, index, listeners)?);
     }
     Ok(servers)
 }
 
 fn serve(
     config: &rpc::Config,
+    shared: Arc<rpc::Shared>,
     running: &Running,
     index: u8,
     listeners: Vec<(Serves, Listener)>,
@@ -364,16 +368,16 @@ fn serve(
     let thread = thread.spawn(move || {
         runtime.block_on(async move {
             tokio::spawn(raft_client.clone().run());
-            let config = Arc::new(rpc::Context { member, raft_client, config });
+            let context = Arc::new(rpc::Context::new(member.clone(), raft_client, config, shared));
             let servers: Vec<_> = listeners
                 .into_iter()
                 .map(|(serves, listener)| {
-                    tokio::spawn(rpc::serve(listener, config.clone(), serves, DRAIN))
+                    tokio::spawn(rpc::serve(listener, context.clone(), serves, DRAIN))
                 })
                 .collect();
             for server in servers {
                 if let Ok(Err(error)) = server.await {
-                    config.member.lifecycle.fatal(format!("a client listener failed: {error}"));
+                    member.lifecycle.fatal(format!("a client listener failed: {error}"));
                 }
             }
         });

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use api::Code;
 
+use crate::intake::Intake;
 use crate::limits::Limit;
 use crate::memory;
 use crate::status::Status;
@@ -25,6 +26,7 @@ pub(crate) const REFUSED_READ: Duration = Duration::from_secs(10);
 
 /// Waits for `reading` for at most `arrival_max`, and for less while clients hold much memory.
 pub(crate) async fn in_time<T>(
+    intake: &Intake,
     mut reading: Pin<&mut impl Future<Output = Result<T, Status>>>,
     arrival_max: Duration,
 ) -> Result<T, Status> {
@@ -34,10 +36,12 @@ pub(crate) async fn in_time<T>(
         return result;
     }
     // Boxed, so that the futures of other calls stay small.
-    Box::pin(memory::WAS_PAUSED.scope(Cell::new(false), with_timer(reading, arrival_max))).await
+    Box::pin(memory::WAS_PAUSED.scope(Cell::new(false), with_timer(intake, reading, arrival_max)))
+        .await
 }
 
 async fn with_timer<T>(
+    intake: &Intake,
     mut reading: Pin<&mut impl Future<Output = Result<T, Status>>>,
     arrival_max: Duration,
 ) -> Result<T, Status> {
@@ -48,12 +52,12 @@ async fn with_timer<T>(
             return result;
         }
         if began.elapsed() >= arrival_max {
-            Limit::ArrivalTime.count();
+            intake.limits.count(Limit::ArrivalTime);
             let text = format!("quorate: the request did not arrive within {arrival_max:?}");
             return Err(Status::new(Code::DeadlineExceeded, text));
         }
         if !memory::WAS_PAUSED.with(Cell::take)
-            && let Some(status) = memory::end_slow_request()
+            && let Some(status) = intake.memory.end_slow_request()
         {
             return Err(status);
         }
@@ -69,7 +73,8 @@ mod tests {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let reading = std::pin::pin!(std::future::pending::<Result<(), Status>>());
-        let result = runtime.block_on(in_time(reading, Duration::from_millis(20)));
+        let result =
+            runtime.block_on(in_time(&Intake::for_test(), reading, Duration::from_millis(20)));
         let text = "quorate: the request did not arrive within 20ms";
         assert_eq!(result, Err(Status::new(Code::DeadlineExceeded, text)));
     }

@@ -1,4 +1,4 @@
-//! Counts a call in the metrics, traces it, and logs it if it is unary and slow.
+//! Counts a call in the metrics and in the usage, traces it, and logs it if it is unary and slow.
 
 use std::net::SocketAddr;
 use std::sync::OnceLock;
@@ -9,49 +9,52 @@ use bytes::Bytes;
 use telemetry::trace::Span;
 use tls::Remote;
 
-use crate::call_metrics::{self, Counters};
+use crate::call_metrics::CountedCall;
 use crate::client_usage::Chosen;
-use crate::config::Config;
 use crate::context::{CallInfo, Context};
 use crate::metadata::Metadata;
+use crate::method::Method;
 use crate::{request_log, spans};
 
 /// A call until its response begins. If it is dropped before, the client has cancelled it.
-pub(crate) struct CallObserver {
+pub(crate) struct CallObserver<'a> {
     remote: Remote,
-    /// [`Config::warning_unary_request_duration`]
+    /// `--warning-unary-request-duration`
     slow: Duration,
     /// Receives the encoded message of a call that has only one, for the log and the usage.
     pub request: OnceLock<Bytes>,
     /// Set if the call counts in the usage.
-    chosen: OnceLock<Chosen>,
+    chosen: OnceLock<Chosen<'a>>,
     began: Instant,
     /// `None` once the call is counted, or once its stream counts it.
-    call: Option<call_metrics::CountedCall>,
+    call: Option<CountedCall<'a>>,
 }
 
-impl CallObserver {
+impl<'a> CallObserver<'a> {
     /// Counts the start of a call that has arrived at `began`.
     pub(crate) fn start(
-        method: &'static Counters,
+        context: &'a Context,
+        method: &'static Method,
         metadata: &Metadata,
         remote: Remote,
-        config: &Config,
         began: Instant,
     ) -> Self {
+        let config = &context.config;
+        let metrics = &context.shared.call_metrics;
+        let version = metadata.client_version(&metrics.versions);
         Self {
             remote,
             slow: config.warning_unary_request_duration,
             request: OnceLock::new(),
             chosen: OnceLock::new(),
             began,
-            call: Some(method.start(metadata.client_version(), config.extensive_metrics, began)),
+            call: Some(metrics.start(method, version, config.extensive_metrics, began)),
         }
     }
 
     /// Sets the client for which the call counts.
-    pub(crate) fn identify(&self, context: &Context, call: &CallInfo) {
-        if let Some(chosen) = Chosen::of(context, call, self.began) {
+    pub(crate) fn identify(&self, context: &'a Context, call: &CallInfo) {
+        if let Some(chosen) = context.choose_for_usage(call, self.began) {
             let _ = self.chosen.set(chosen);
         }
     }
@@ -69,7 +72,7 @@ impl CallObserver {
     }
 
     /// Passes the counters to a streaming response.
-    pub(crate) fn into_stream(mut self) -> Option<call_metrics::CountedCall> {
+    pub(crate) fn into_stream(mut self) -> Option<CountedCall<'a>> {
         let call = self.call.take()?;
         self.count_usage(call.method(), 0, call.elapsed());
         Some(call)
@@ -83,7 +86,7 @@ impl CallObserver {
         let method = call.method();
         if method.is_unary() {
             // As in etcd, an error is a sent message too.
-            method.send(response.map_or(0, <[u8]>::len));
+            call.send(response.map_or(0, <[u8]>::len));
         }
         call.end(code);
         let took = call.elapsed();
@@ -100,7 +103,7 @@ impl CallObserver {
         }
     }
 
-    fn count_usage(&self, method: &Counters, response_bytes: usize, took: Duration) {
+    fn count_usage(&self, method: &Method, response_bytes: usize, took: Duration) {
         if let Some(chosen) = self.chosen.get() {
             let request = self.request.get().map_or(&[][..], |request| request);
             let key = usage::wire::key_of_request(method.name, request);
@@ -110,7 +113,7 @@ impl CallObserver {
     }
 }
 
-impl Drop for CallObserver {
+impl Drop for CallObserver<'_> {
     fn drop(&mut self) {
         self.end(Code::Canceled, None);
     }

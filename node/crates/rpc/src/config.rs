@@ -49,6 +49,16 @@ impl Config {
     }
 }
 
+/// The resources of the process, of which clients may use a share.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ProcessLimits {
+    /// `None`: client connections are not limited. The share of the peer port is that of
+    /// [`tls::sockets_max`], so [`tls::set_open_files`] must have been called with this value.
+    pub open_files: Option<u64>,
+    /// `None`: 2 GiB are assumed.
+    pub memory_bytes: Option<u64>,
+}
+
 /// The protocols of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Serves {

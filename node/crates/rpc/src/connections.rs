@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -19,8 +19,8 @@ use tokio::sync::Notify;
 
 use crate::backlog::Backlog;
 use crate::config::Serves;
-use crate::footprint::{self, Charge, Footprint};
-use crate::limits::Limit;
+use crate::footprint::{self, Charge, Footprint, Footprints};
+use crate::limits::{Limit, LimitCounts};
 use crate::status::Status;
 
 /// A request with larger headers is rejected. They stay in memory until the call ends, so grpc-go's
@@ -47,36 +47,25 @@ const CLOSED_SHARE: usize = 16;
 /// At most one log line in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A limit that is never reached, until [`set_open_files`] is called.
-static CONNECTIONS_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
-static OPEN_FILES: AtomicU64 = AtomicU64::new(0);
-static LARGEST_HEADERS: AtomicUsize = AtomicUsize::new(0);
-static CLOSED: AtomicU64 = AtomicU64::new(0);
-static EVICTED: AtomicU64 = AtomicU64::new(0);
-static OPEN: Mutex<Open> = Mutex::new(Open { next: 0, connections: BTreeMap::new(), logged: None });
+/// The open client connections of a member, on all its listeners.
+pub(crate) struct Connections {
+    connections_max: usize,
+    /// The limit of open files; 0 if it is unknown.
+    open_files: u64,
+    largest_headers: AtomicUsize,
+    open: Mutex<Open>,
+    footprints: Arc<Footprints>,
+    limits: Arc<LimitCounts>,
+}
 
+#[derive(Default)]
 struct Open {
     next: u64,
     /// The oldest first.
     connections: BTreeMap<u64, Arc<Activity>>,
     logged: Option<Instant>,
-}
-
-/// Sets the limit of open files of this process.
-pub fn set_open_files(limit: u64) {
-    OPEN_FILES.store(limit, Ordering::Relaxed);
-    tls::set_open_files(limit);
-    // Unfinished handshakes and connections.
-    let peer_port = 2 * tls::sockets_max();
-    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    // With a very low limit, both get half.
-    let reserved = (RESERVED_FILES + peer_port).min(limit / 2);
-    CONNECTIONS_MAX.store(limit - reserved, Ordering::Relaxed);
-}
-
-/// The value of [`set_open_files`].
-pub(crate) fn open_files() -> u64 {
-    OPEN_FILES.load(Ordering::Relaxed)
+    closed_idle: u64,
+    evicted: u64,
 }
 
 /// The client end of a connection.
@@ -98,7 +87,7 @@ pub(crate) struct Connection {
 
 /// The activity of a connection. Each call has a reference to this value until its response begins,
 /// or until a large one is written.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Activity {
     /// Each response that is a stream has a reference to this value.
     streams: Arc<()>,
@@ -112,6 +101,18 @@ pub(crate) struct Activity {
 }
 
 impl Activity {
+    /// The activity of a new connection, whose memory counts in `footprints`.
+    pub(crate) fn new(footprints: Arc<Footprints>) -> Self {
+        Self {
+            streams: Arc::default(),
+            close: Notify::new(),
+            is_closing: AtomicBool::new(false),
+            backlog: Arc::default(),
+            footprint: Arc::new(Footprint::new(footprints)),
+            written: Mutex::default(),
+        }
+    }
+
     /// Returns a value that marks the connection as used until it is dropped.
     pub(crate) fn stream(&self) -> Arc<()> {
         self.streams.clone()
@@ -155,36 +156,9 @@ fn calls(activity: &Arc<Activity>) -> usize {
     waiting + Arc::strong_count(&activity.streams) - 1
 }
 
-/// Checks, records and returns the size of a request's headers. As in HTTP/2, each counts 32 bytes more than
-/// its text; of a pseudo-header only the value counts.
-pub(crate) fn check_headers<'a>(
-    fields: impl Iterator<Item = (&'a [u8], &'a [u8])>,
-) -> Result<usize, Status> {
-    let mut bytes = 0;
-    let mut pseudo = 0;
-    for (name, value) in fields {
-        match name {
-            [b':', ..] => pseudo += value.len(),
-            _ => bytes += name.len() + value.len() + 32,
-        }
-    }
-    let all = bytes + pseudo;
-    if all > HEADERS_BYTES_MAX {
-        Limit::Headers.count();
-        let text = format!(
-            "quorate: the headers (metadata) of the request have {all} bytes, at most {HEADERS_BYTES_MAX} are accepted: send less metadata, or a shorter token"
-        );
-        return Err(Status::new(api::Code::ResourceExhausted, text));
-    }
-    // Only a write makes the runtimes contend for the value.
-    if bytes > LARGEST_HEADERS.load(Ordering::Relaxed) {
-        LARGEST_HEADERS.fetch_max(bytes, Ordering::Relaxed);
-    }
-    Ok(all)
-}
-
 /// An open connection; the value is dropped with it.
 pub(crate) struct OpenConnection {
+    all: Arc<Connections>,
     number: u64,
     activity: Arc<Activity>,
     _memory: Charge,
@@ -216,95 +190,205 @@ impl OpenConnection {
             tokio::time::sleep(CALLS_POLL).await;
         }
     }
-
-    /// Counts a connection that was accepted just now.
-    pub(crate) fn open() -> Self {
-        let activity = Arc::new(Activity::default());
-        let mut open = OPEN.lock();
-        let number = open.next;
-        open.next += 1;
-        open.connections.insert(number, activity.clone());
-        Self { number, _memory: activity.footprint.charge(footprint::CONNECTION_BYTES), activity }
-    }
 }
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
-        OPEN.lock().connections.remove(&self.number);
+        self.all.open.lock().connections.remove(&self.number);
     }
 }
 
-/// Waits until another connection may be accepted, and closes idle ones if necessary.
-pub(crate) async fn room(serves: Serves) {
-    let extra = match serves {
-        Serves::Metrics => METRICS_CONNECTIONS_MAX,
-        _ => 0,
-    };
-    let max = CONNECTIONS_MAX.load(Ordering::Relaxed).saturating_add(extra);
-    while !has_room(max) || serves != Serves::Metrics && !has_memory() {
-        tokio::time::sleep(ROOM_POLL).await;
+impl Connections {
+    /// `open_files` is the limit of the process; without one, connections are not limited.
+    pub(crate) fn new(
+        open_files: Option<u64>,
+        footprints: Arc<Footprints>,
+        limits: Arc<LimitCounts>,
+    ) -> Self {
+        Self {
+            connections_max: open_files.map_or(usize::MAX, connections_max),
+            open_files: open_files.unwrap_or(0),
+            largest_headers: AtomicUsize::new(0),
+            open: Mutex::default(),
+            footprints,
+            limits,
+        }
     }
-}
 
-/// Without room, asks idle connections to close.
-fn has_room(max: usize) -> bool {
-    let mut open = OPEN.lock();
-    let count = open.connections.len();
-    if count < max {
-        return true;
+    /// The limit of open files; 0 if it is unknown.
+    pub(crate) fn open_files(&self) -> u64 {
+        self.open_files
     }
-    let closed = open.close_idle(max);
-    if open.may_log() {
-        tracing::warn!(
-            connections = count,
-            closing_idle = closed,
-            open_files_max = OPEN_FILES.load(Ordering::Relaxed),
-            "clients have used up their file descriptors: idle connections are closed, and new ones wait; raise the limit of open files (RLIMIT_NOFILE, `ulimit -n`, LimitNOFILE=)"
+
+    /// Counts a connection that was accepted just now.
+    pub(crate) fn open(self: &Arc<Self>) -> OpenConnection {
+        let activity = Arc::new(Activity::new(self.footprints.clone()));
+        let mut open = self.open.lock();
+        let number = open.next;
+        open.next += 1;
+        open.connections.insert(number, activity.clone());
+        let memory = activity.footprint.charge(footprint::CONNECTION_BYTES);
+        OpenConnection { all: self.clone(), number, activity, _memory: memory }
+    }
+
+    /// Checks, records and returns the size of a request's headers. As in HTTP/2, each counts 32 bytes more than
+    /// its text; of a pseudo-header only the value counts.
+    pub(crate) fn check_headers<'a>(
+        &self,
+        fields: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    ) -> Result<usize, Status> {
+        let mut bytes = 0;
+        let mut pseudo = 0;
+        for (name, value) in fields {
+            match name {
+                [b':', ..] => pseudo += value.len(),
+                _ => bytes += name.len() + value.len() + 32,
+            }
+        }
+        let all = bytes + pseudo;
+        if all > HEADERS_BYTES_MAX {
+            self.limits.count(Limit::Headers);
+            let text = format!(
+                "quorate: the headers (metadata) of the request have {all} bytes, at most {HEADERS_BYTES_MAX} are accepted: send less metadata, or a shorter token"
+            );
+            return Err(Status::new(api::Code::ResourceExhausted, text));
+        }
+        // Only a write makes the runtimes contend for the value.
+        if bytes > self.largest_headers.load(Ordering::Relaxed) {
+            self.largest_headers.fetch_max(bytes, Ordering::Relaxed);
+        }
+        Ok(all)
+    }
+
+    /// Waits until another connection may be accepted, and closes idle ones if necessary.
+    pub(crate) async fn room(&self, serves: Serves) {
+        let extra = match serves {
+            Serves::Metrics => METRICS_CONNECTIONS_MAX,
+            _ => 0,
+        };
+        let max = self.connections_max.saturating_add(extra);
+        while !self.has_room(max) || serves != Serves::Metrics && !self.has_memory() {
+            tokio::time::sleep(ROOM_POLL).await;
+        }
+    }
+
+    /// Closes the heaviest connection if all together exceed their memory, even without those that were
+    /// closed for that reason before.
+    pub(crate) fn evict(&self) {
+        let excess_bytes = self.footprints.excess_bytes();
+        if excess_bytes == 0 {
+            return;
+        }
+        let mut open = self.open.lock();
+        let footprints = open.connections.values().map(|activity| &activity.footprint);
+        let evicted = footprints.filter(|footprint| footprint.is_evicted());
+        if evicted.map(|footprint| footprint.bytes()).sum::<usize>() < excess_bytes {
+            open.evict_heaviest(|_| true);
+        }
+    }
+
+    /// Writes the metrics.
+    pub(crate) fn write(&self, text: &mut Text) {
+        text.gauge(
+            "quorate_client_connections",
+            "Open client connections.",
+            self.open.lock().connections.len(),
+        );
+        text.gauge(
+            "quorate_client_busiest_connection_calls",
+            "Concurrent calls of the client connection that has the most.",
+            self.open.lock().connections.values().map(calls).max().unwrap_or(0),
+        );
+        text.gauge(
+            "quorate_client_largest_headers_bytes",
+            "Size of the largest accepted request headers since the start, without pseudo-headers.",
+            self.largest_headers.load(Ordering::Relaxed),
+        );
+        text.counter(
+            "quorate_client_connections_closed_idle_total",
+            "Idle client connections closed because clients had used up their share of the open files, or quorate_client_connection_bytes_max.",
+            self.open.lock().closed_idle,
+        );
+        text.counter(
+            "quorate_client_connections_closed_heavy_total",
+            "Client connections closed because they had the most memory at quorate_client_connection_bytes_max.",
+            self.open.lock().evicted,
+        );
+        let handshakes: Vec<(String, u64)> =
+            [("client", Endpoint::Client), ("peer", Endpoint::Peer)]
+                .into_iter()
+                .flat_map(|(port, endpoint)| {
+                    [("limit", Aborted::Limit), ("timeout", Aborted::Timeout)].map(
+                        |(label, reason)| {
+                            let labels = format!("port=\"{port}\",reason=\"{label}\"");
+                            (labels, tls::aborted_handshakes(endpoint, reason))
+                        },
+                    )
+                })
+                .collect();
+        text.labelled(
+            "quorate_tls_handshakes_aborted_total",
+            "counter",
+            "TLS handshakes aborted because they took too long, or because there were too many on a port.",
+            &handshakes,
         );
     }
-    false
+
+    /// Without room, asks idle connections to close.
+    fn has_room(&self, max: usize) -> bool {
+        let mut open = self.open.lock();
+        let count = open.connections.len();
+        if count < max {
+            return true;
+        }
+        let closed = open.close_idle(max);
+        if open.may_log() {
+            tracing::warn!(
+                connections = count,
+                closing_idle = closed,
+                open_files_max = self.open_files,
+                "clients have used up their file descriptors: idle connections are closed, and new ones wait; raise the limit of open files (RLIMIT_NOFILE, `ulimit -n`, LimitNOFILE=)"
+            );
+        }
+        false
+    }
+
+    /// Without memory for another connection, asks idle ones to close, or else the heaviest.
+    fn has_memory(&self) -> bool {
+        if !self.footprints.is_full() {
+            return true;
+        }
+        let mut open = self.open.lock();
+        let count = open.connections.len();
+        let closed = open.close_idle(count);
+        let is_closing = |activity: &Arc<Activity>| activity.is_closing();
+        if !open.connections.values().any(is_closing) {
+            open.evict_heaviest(Footprint::exceeds_guarantee);
+        }
+        if open.may_log() {
+            tracing::warn!(
+                connections = count,
+                closing_idle = closed,
+                "client connections and their calls have used up their memory: idle connections are closed, and new ones wait; give the member more memory"
+            );
+        }
+        false
+    }
 }
 
-/// Without memory for another connection, asks idle ones to close, or else the heaviest.
-fn has_memory() -> bool {
-    if !footprint::is_full() {
-        return true;
-    }
-    let mut open = OPEN.lock();
-    let count = open.connections.len();
-    let closed = open.close_idle(count);
-    let is_closing = |activity: &Arc<Activity>| activity.is_closing();
-    if !open.connections.values().any(is_closing) {
-        open.evict_heaviest(Footprint::exceeds_guarantee);
-    }
-    if open.may_log() {
-        tracing::warn!(
-            connections = count,
-            closing_idle = closed,
-            "client connections and their calls have used up their memory: idle connections are closed, and new ones wait; give the member more memory"
-        );
-    }
-    false
-}
-
-/// Closes the heaviest connection if all together exceed their memory, even without those that were
-/// closed for that reason before.
-pub(crate) fn evict() {
-    let excess_bytes = footprint::excess_bytes();
-    if excess_bytes == 0 {
-        return;
-    }
-    let open = OPEN.lock();
-    let footprints = open.connections.values().map(|activity| &activity.footprint);
-    let evicted = footprints.filter(|footprint| footprint.is_evicted());
-    if evicted.map(|footprint| footprint.bytes()).sum::<usize>() < excess_bytes {
-        open.evict_heaviest(|_| true);
-    }
+/// The share of clients in this limit of open files.
+fn connections_max(open_files: u64) -> usize {
+    // Unfinished handshakes and connections.
+    let peer_port = 2 * tls::sockets_max();
+    let limit = usize::try_from(open_files).unwrap_or(usize::MAX);
+    // With a very low limit, both get half.
+    let reserved = (RESERVED_FILES + peer_port).min(limit / 2);
+    limit - reserved
 }
 
 impl Open {
     /// Asks a share of `count` connections to close, if they are idle. Returns how many it has asked.
-    fn close_idle(&self, count: usize) -> u64 {
+    fn close_idle(&mut self, count: usize) -> u64 {
         let all = || self.connections.values();
         let already = all().filter(|activity| activity.is_closing()).count();
         let idle = all().filter(|activity| !activity.is_closing() && is_idle(activity));
@@ -312,11 +396,11 @@ impl Open {
         for activity in idle.take((1 + count / CLOSED_SHARE).saturating_sub(already)) {
             closed += u64::from(activity.close());
         }
-        CLOSED.fetch_add(closed, Ordering::Relaxed);
+        self.closed_idle += closed;
         closed
     }
 
-    fn evict_heaviest(&self, qualifies: fn(&Footprint) -> bool) {
+    fn evict_heaviest(&mut self, qualifies: fn(&Footprint) -> bool) {
         let all = self.connections.values();
         let remaining = all.filter(|activity| !activity.footprint.is_evicted());
         if let Some(heaviest) = remaining.max_by_key(|activity| activity.footprint.bytes())
@@ -324,7 +408,7 @@ impl Open {
         {
             heaviest.footprint.evict();
             heaviest.close();
-            EVICTED.fetch_add(1, Ordering::Relaxed);
+            self.evicted += 1;
         }
     }
 
@@ -337,74 +421,32 @@ impl Open {
     }
 }
 
-/// Writes the metrics.
-pub(crate) fn write(text: &mut Text) {
-    text.gauge(
-        "quorate_client_connections",
-        "Open client connections.",
-        OPEN.lock().connections.len(),
-    );
-    text.gauge(
-        "quorate_client_busiest_connection_calls",
-        "Concurrent calls of the client connection that has the most.",
-        OPEN.lock().connections.values().map(calls).max().unwrap_or(0),
-    );
-    text.gauge(
-        "quorate_client_largest_headers_bytes",
-        "Size of the largest accepted request headers since the start, without pseudo-headers.",
-        LARGEST_HEADERS.load(Ordering::Relaxed),
-    );
-    text.counter(
-        "quorate_client_connections_closed_idle_total",
-        "Idle client connections closed because clients had used up their share of the open files, or quorate_client_connection_bytes_max.",
-        CLOSED.load(Ordering::Relaxed),
-    );
-    text.counter(
-        "quorate_client_connections_closed_heavy_total",
-        "Client connections closed because they had the most memory at quorate_client_connection_bytes_max.",
-        EVICTED.load(Ordering::Relaxed),
-    );
-    let handshakes: Vec<(String, u64)> = [("client", Endpoint::Client), ("peer", Endpoint::Peer)]
-        .into_iter()
-        .flat_map(|(port, endpoint)| {
-            [("limit", Aborted::Limit), ("timeout", Aborted::Timeout)].map(|(label, reason)| {
-                let labels = format!("port=\"{port}\",reason=\"{label}\"");
-                (labels, tls::aborted_handshakes(endpoint, reason))
-            })
-        })
-        .collect();
-    text.labelled(
-        "quorate_tls_handshakes_aborted_total",
-        "counter",
-        "TLS handshakes aborted because they took too long, or because there were too many on a port.",
-        &handshakes,
-    );
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn the_oldest_idle_connection_is_closed_when_there_is_no_room() {
-        let busy = OpenConnection::open();
-        let idle = OpenConnection::open();
-        let newer = OpenConnection::open();
+        let footprints = Arc::new(Footprints::new(usize::MAX, Arc::default()));
+        let connections = Arc::new(Connections::new(None, footprints, Arc::default()));
+        let busy = connections.open();
+        let idle = connections.open();
+        let newer = connections.open();
         let stream = busy.activity().stream();
         let is_closed = |connection: &OpenConnection| {
             let mut closed = std::pin::pin!(connection.must_close());
             let mut context = std::task::Context::from_waker(std::task::Waker::noop());
             closed.as_mut().poll(&mut context).is_ready()
         };
-        assert!(has_room(4));
+        assert!(connections.has_room(4));
         assert!(![&busy, &idle, &newer].into_iter().any(is_closed));
-        assert!(!has_room(3));
+        assert!(!connections.has_room(3));
         assert_eq!([&busy, &idle, &newer].map(is_closed), [false, true, false]);
         // It takes a moment until the connection ends.
-        assert!(!has_room(3));
+        assert!(!connections.has_room(3));
         assert!(!is_closed(&newer));
         drop(idle);
-        assert!(has_room(3));
+        assert!(connections.has_room(3));
         drop(stream);
         assert!(is_idle(&busy.activity));
         let call = busy.activity();

@@ -1,21 +1,30 @@
 //! The context of a handler: the member that it works on, and the metadata of its call.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use api::etcdserverpb as pb;
+use mvcc::watch::WatchStream;
 use server::member::access::Credentials;
 use server::reconfig_check::digest::Digest;
 use server::{Member, RaftClient};
 use telemetry::trace::Span;
 use tls::Remote;
 
+use crate::client_usage::{Caller, Chosen, Listed, ThreadUsage};
 use crate::config::Config;
+use crate::relay::Due;
+use crate::shared::Shared;
 
 /// What all calls of one runtime share.
 pub struct Context {
-    pub member: Arc<Member>,
-    pub raft_client: Arc<RaftClient>,
-    pub config: Config,
+    pub(crate) member: Arc<Member>,
+    pub(crate) raft_client: Arc<RaftClient>,
+    pub(crate) config: Config,
+    pub(crate) shared: Arc<Shared>,
+    /// The watch streams of this runtime that must be woken.
+    pub(crate) due_streams: Due,
+    usage: ThreadUsage,
 }
 
 /// The metadata that every call can have.
@@ -42,6 +51,17 @@ pub(crate) struct ChangeOptions {
 }
 
 impl Context {
+    /// The context of one serving runtime of `member`, which has this `raft_client` for it.
+    pub fn new(
+        member: Arc<Member>,
+        raft_client: Arc<RaftClient>,
+        config: Config,
+        shared: Arc<Shared>,
+    ) -> Self {
+        let usage = ThreadUsage::new(shared.usage.clone());
+        Self { member, raft_client, config, shared, due_streams: Due::default(), usage }
+    }
+
     /// A response header at the given revision.
     pub(crate) fn header(&self, revision: i64) -> pb::ResponseHeader {
         pb::ResponseHeader {
@@ -56,5 +76,28 @@ impl Context {
     pub(crate) fn fill(&self, header: &mut Option<pb::ResponseHeader>) {
         let revision = header.as_ref().map_or(0, |header| header.revision);
         *header = Some(self.header(revision));
+    }
+
+    /// Decides whether a call that has arrived at `began` counts in the usage. `None` if usage is
+    /// switched off, or if another call stands for this one.
+    #[inline]
+    pub(crate) fn choose_for_usage(&self, call: &CallInfo, began: Instant) -> Option<Chosen<'_>> {
+        if !self.config.has_usage {
+            return None;
+        }
+        self.usage.choose(began, || self.caller(call))
+    }
+
+    /// Counts the watchers of a stream for its client. `None` if usage is switched off.
+    pub(crate) fn list_for_usage(
+        &self,
+        call: &CallInfo,
+        stream: &Arc<WatchStream>,
+    ) -> Option<Listed<'_>> {
+        self.config.has_usage.then(|| self.shared.usage.list(self.caller(call), stream))
+    }
+
+    fn caller(&self, call: &CallInfo) -> Caller {
+        Caller { name: self.member.name_of(&call.credentials), remote: call.remote }
     }
 }

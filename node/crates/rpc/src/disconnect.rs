@@ -14,8 +14,8 @@ use std::task::{Context, Poll, ready};
 
 use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
 
-use crate::connections;
-use crate::footprint::{self, Charge, HTTP1_BYTES};
+use crate::connections::Connections;
+use crate::footprint::{Charge, HTTP1_BYTES};
 
 /// The first size of hyper's read buffer, which [`HTTP1_BYTES`] includes.
 const FIRST_BUFFER_BYTES: usize = 8192;
@@ -35,6 +35,7 @@ pub(crate) struct ReadAhead<T> {
     ahead: Vec<u8>,
     /// The memory of the connection, which grows with hyper's read buffer.
     memory: Charge,
+    connections: Arc<Connections>,
 }
 
 impl<T> ReadAhead<T> {
@@ -46,6 +47,7 @@ impl<T> ReadAhead<T> {
         lasting_calls: &Arc<()>,
         brief_requests: &Arc<()>,
         memory: Charge,
+        connections: Arc<Connections>,
     ) -> Self {
         Self {
             inner,
@@ -54,6 +56,7 @@ impl<T> ReadAhead<T> {
             hides_end: false,
             ahead,
             memory,
+            connections,
         }
     }
 }
@@ -101,7 +104,7 @@ impl<T: Read + Unpin> Read for ReadAhead<T> {
         let bytes = HTTP1_BYTES + 2 * buf.remaining().saturating_sub(FIRST_BUFFER_BYTES);
         if bytes > self.memory.bytes() {
             self.memory.resize(bytes);
-            connections::evict();
+            self.connections.evict();
         }
         if self.memory.footprint().is_evicted() {
             return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
@@ -110,7 +113,7 @@ impl<T: Read + Unpin> Read for ReadAhead<T> {
         if self.ahead.is_empty() && self.hides_end {
             ready!(self.poll_without_end(cx))?;
         }
-        if self.ahead.is_empty() && footprint::is_tight() {
+        if self.ahead.is_empty() && self.memory.is_tight() {
             // hyper doubles its buffer after each read that fills it.
             let mut bytes = [0; FIRST_BUFFER_BYTES / 2];
             let length = bytes.len().min(buf.remaining());

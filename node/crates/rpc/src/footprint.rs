@@ -18,7 +18,7 @@ use api::Code;
 use bytes::Bytes;
 use metrics::Text;
 
-use crate::limits::Limit;
+use crate::limits::{Limit, LimitCounts};
 use crate::status::Status;
 
 /// An open connection: its task, its socket and its tables.
@@ -51,13 +51,18 @@ const HEAVY_SHARE: usize = 64;
 /// A connection with at most this much may always start a call, so that no client is locked out.
 const GUARANTEED_BYTES: usize = 64 * 1024;
 
-static BYTES: AtomicUsize = AtomicUsize::new(0);
-/// A limit that is never reached, until [`set_bytes_max`] is called.
-static BYTES_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
+/// The memory of all connections of a member, and its limit.
+#[derive(Debug)]
+pub(crate) struct Footprints {
+    bytes: AtomicUsize,
+    bytes_max: usize,
+    limits: Arc<LimitCounts>,
+}
 
 /// The memory of one connection with its calls.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Footprint {
+    all: Arc<Footprints>,
     bytes: AtomicUsize,
     is_evicted: AtomicBool,
 }
@@ -69,41 +74,62 @@ pub(crate) struct Charge {
     bytes: usize,
 }
 
-/// Sets the limit for all connections together.
-pub(crate) fn set_bytes_max(bytes: usize) {
-    BYTES_MAX.store(bytes, Ordering::Relaxed);
-}
-
-/// Whether buffers must not stay larger than they need to be.
-pub(crate) fn is_tight() -> bool {
-    is_above(8)
-}
-
-/// Whether new connections must wait. Further calls of open ones do not lead up to this, so there is
-/// room for a newcomer.
-pub(crate) fn is_full() -> bool {
-    BYTES.load(Ordering::Relaxed) > bytes_max() / 32 * 31
-}
-
-/// The bytes above the limit.
-pub(crate) fn excess_bytes() -> usize {
-    BYTES.load(Ordering::Relaxed).saturating_sub(bytes_max())
-}
-
 /// What headers of this size add to a call.
 pub(crate) fn headers_bytes(size: usize) -> usize {
     HEADER_COPIES * size.saturating_sub(USUAL_HEADERS_BYTES)
 }
 
-fn bytes_max() -> usize {
-    BYTES_MAX.load(Ordering::Relaxed)
-}
+impl Footprints {
+    /// `limits` counts the calls that are rejected.
+    pub(crate) fn new(bytes_max: usize, limits: Arc<LimitCounts>) -> Self {
+        Self { bytes: AtomicUsize::new(0), bytes_max, limits }
+    }
 
-fn is_above(sixteenths: usize) -> bool {
-    BYTES.load(Ordering::Relaxed) > bytes_max() / 16 * sixteenths
+    /// Whether buffers must not stay larger than they need to be.
+    pub(crate) fn is_tight(&self) -> bool {
+        self.is_above(8)
+    }
+
+    /// Whether new connections must wait. Further calls of open ones do not lead up to this, so there
+    /// is room for a newcomer.
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes() > self.bytes_max / 32 * 31
+    }
+
+    /// The bytes above the limit.
+    pub(crate) fn excess_bytes(&self) -> usize {
+        self.bytes().saturating_sub(self.bytes_max)
+    }
+
+    /// Writes the metrics.
+    pub(crate) fn write(&self, text: &mut Text) {
+        text.gauge(
+            "quorate_client_connection_bytes",
+            "Memory of client connections and their calls, with buffers and headers.",
+            self.bytes(),
+        );
+        text.gauge(
+            "quorate_client_connection_bytes_max",
+            "The limit of quorate_client_connection_bytes, a quarter of the memory that the process may use.",
+            self.bytes_max,
+        );
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    fn is_above(&self, sixteenths: usize) -> bool {
+        self.bytes() > self.bytes_max / 16 * sixteenths
+    }
 }
 
 impl Footprint {
+    /// The footprint of a new connection, as a part of `all`.
+    pub(crate) fn new(all: Arc<Footprints>) -> Self {
+        Self { all, bytes: AtomicUsize::new(0), is_evicted: AtomicBool::new(false) }
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -115,7 +141,7 @@ impl Footprint {
 
     /// Whether it has much more than its share.
     fn is_heavy(&self) -> bool {
-        self.bytes() > GUARANTEED_BYTES.max(bytes_max() / HEAVY_SHARE)
+        self.bytes() > GUARANTEED_BYTES.max(self.all.bytes_max / HEAVY_SHARE)
     }
 
     /// Decides whether the connection may start another call.
@@ -124,12 +150,15 @@ impl Footprint {
     /// `Unavailable`, after which clients try again, also at another member.
     pub(crate) fn admit_call(&self) -> Result<(), Status> {
         let own = self.bytes();
-        if !is_above(14) || own <= GUARANTEED_BYTES || !self.is_heavy() && !is_above(15) {
+        if !self.all.is_above(14)
+            || own <= GUARANTEED_BYTES
+            || !self.is_heavy() && !self.all.is_above(15)
+        {
             return Ok(());
         }
-        Limit::Calls.count();
-        let all = BYTES.load(Ordering::Relaxed);
-        let max = bytes_max();
+        self.all.limits.count(Limit::Calls);
+        let all = self.all.bytes();
+        let max = self.all.bytes_max;
         let text = format!(
             "quorate: connections and calls use {all} of at most {max} bytes, {own} of them for this connection: end unused streams, or give the member more memory"
         );
@@ -176,12 +205,17 @@ impl Charge {
         &self.footprint
     }
 
+    /// See [`Footprints::is_tight`].
+    pub(crate) fn is_tight(&self) -> bool {
+        self.footprint.all.is_tight()
+    }
+
     /// Counts `bytes` in total.
     pub(crate) fn resize(&mut self, bytes: usize) {
         // Wraps around for a decrease, as the additions do.
         let change = bytes.wrapping_sub(self.bytes);
         self.footprint.bytes.fetch_add(change, Ordering::Relaxed);
-        BYTES.fetch_add(change, Ordering::Relaxed);
+        self.footprint.all.bytes.fetch_add(change, Ordering::Relaxed);
         self.bytes = bytes;
     }
 }
@@ -190,18 +224,4 @@ impl Drop for Charge {
     fn drop(&mut self) {
         self.resize(0);
     }
-}
-
-/// Writes the metrics.
-pub(crate) fn write(text: &mut Text) {
-    text.gauge(
-        "quorate_client_connection_bytes",
-        "Memory of client connections and their calls, with buffers and headers.",
-        BYTES.load(Ordering::Relaxed),
-    );
-    text.gauge(
-        "quorate_client_connection_bytes_max",
-        "The limit of quorate_client_connection_bytes, a quarter of the memory that the process may use.",
-        bytes_max(),
-    );
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use crate::gateway::from_json::to_protobuf;
 use crate::gateway::routes::route;
 use crate::gateway::split::Splitter;
+use crate::intake::Intake;
 
 const REQUESTS: [(&str, &str); 3] = [
     ("/v3/kv/put", r#"{"key":"YQ==","value":"\/\/4\r\n","lease":"1e2","x":["}\"\\",{}]} {}"#),
@@ -20,10 +21,10 @@ const REQUESTS: [(&str, &str); 3] = [
 ];
 
 /// The first object, if the text arrives in parts of this size.
-fn first_object(text: &[u8], part_bytes: usize) -> Option<Bytes> {
+fn first_object(text: &[u8], part_bytes: usize, intake: &Intake) -> Option<Bytes> {
     let mut splitter = Splitter::new(4096, 4096);
     for part in text.chunks(part_bytes) {
-        if let Some(object) = splitter.take(&mut Bytes::copy_from_slice(part)).ok()? {
+        if let Some(object) = splitter.take(&mut Bytes::copy_from_slice(part), intake).ok()? {
             return Some(object.text);
         }
     }
@@ -32,12 +33,13 @@ fn first_object(text: &[u8], part_bytes: usize) -> Option<Bytes> {
 
 #[test]
 fn an_object_ends_where_a_parser_ends_it() {
+    let intake = Intake::for_test();
     ::fuzz::run("JSON", 5000, |rng| {
         let (path, text) = *pick(rng, &REQUESTS);
         let mut text = text.as_bytes().to_vec();
         mutate(rng, &mut text);
         text.truncate(4096);
-        let object = first_object(&text, *pick(rng, &[1, 2, 7, 4096]));
+        let object = first_object(&text, *pick(rng, &[1, 2, 7, 4096]), &intake);
         let mut values = serde_json::Deserializer::from_slice(&text).into_iter();
         // The splitter allows fewer levels than the parser.
         if let Some(Ok(serde_json::Value::Object(_))) = values.next()

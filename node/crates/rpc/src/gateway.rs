@@ -34,6 +34,7 @@ use crate::body::{ReplyBody, RequestBody};
 use crate::connections::{Activity, Connection};
 use crate::context::Context;
 use crate::http::response::{JSON, error};
+use crate::memory::Memory;
 use crate::metadata::Metadata;
 use crate::status::Status;
 
@@ -50,7 +51,8 @@ pub(crate) fn refusal(
     if has_name && context.member.state.get().auth.is_enabled() {
         return Some(error(StatusCode::BAD_REQUEST, COMMON_NAME_IGNORED));
     }
-    let refused = browser::check(headers, &context.config.gateway_origins).err()?;
+    let refused =
+        browser::check(headers, &context.config.gateway_origins, &context.shared.limits).err()?;
     Some(failure(&refused))
 }
 
@@ -91,7 +93,10 @@ pub(crate) async fn answer(
         remote: connection.remote,
         local: connection.local,
         activity: connection.activity.clone(),
-        metadata: Metadata::of(&headers::metadata(&head.headers)),
+        metadata: Metadata::of(
+            &headers::metadata(&head.headers),
+            &context.shared.call_metrics.versions,
+        ),
         timeout,
     };
     let lasting = (head.version < Version::HTTP_2 && route.is_lasting())
@@ -100,10 +105,15 @@ pub(crate) async fn answer(
     drop(head);
     let reader = Reader::new(Source::Body(body), route, &context.config);
     let reply = call::run(context, &client, route, reader).await;
-    respond(reply, &client, lasting)
+    respond(reply, &client, lasting, &context.shared.memory)
 }
 
-fn respond(reply: Reply, client: &Client, lasting: Option<Arc<()>>) -> Response<ReplyBody> {
+fn respond(
+    reply: Reply,
+    client: &Client,
+    lasting: Option<Arc<()>>,
+    memory: &Arc<Memory>,
+) -> Response<ReplyBody> {
     let mark = || client.activity.upgrade().as_deref().map(Activity::stream);
     let (body, digest) = match reply {
         Reply::Failed(status) => return failure(&status).map(ReplyBody::from),
@@ -112,11 +122,11 @@ fn respond(reply: Reply, client: &Client, lasting: Option<Arc<()>>) -> Response<
             return with_status(&status, line).map(ReplyBody::from);
         }
         Reply::Message(mut json, digest) => {
-            let first = json.next_piece(&client.activity);
+            let first = json.next_piece(&client.activity, memory);
             if json.is_complete() {
                 (ReplyBody::from(first), digest)
             } else {
-                (in_pieces(first, json, client, mark()), digest)
+                (in_pieces(first, json, client, mark(), memory), digest)
             }
         }
 
@@ -138,14 +148,20 @@ fn respond(reply: Reply, client: &Client, lasting: Option<Arc<()>>) -> Response<
 }
 
 /// A body that converts the rest of a large message as fast as the client receives it.
-fn in_pieces(first: Bytes, json: Json, client: &Client, mark: Option<Arc<()>>) -> ReplyBody {
-    let state = (json, client.activity.clone(), mark);
-    let rest = futures::stream::unfold(state, |(mut json, activity, mark)| async move {
+fn in_pieces(
+    first: Bytes,
+    json: Json,
+    client: &Client,
+    mark: Option<Arc<()>>,
+    memory: &Arc<Memory>,
+) -> ReplyBody {
+    let state = (json, client.activity.clone(), memory.clone(), mark);
+    let rest = futures::stream::unfold(state, |(mut json, activity, memory, mark)| async move {
         if json.is_complete() {
             return None;
         }
         tokio::task::yield_now().await;
-        Some((json.next_piece(&activity), (json, activity, mark)))
+        Some((json.next_piece(&activity, &memory), (json, activity, memory, mark)))
     });
     ReplyBody::Pieces(futures::stream::iter([first]).chain(rest).fuse().boxed())
 }

@@ -34,14 +34,15 @@ use crate::config::Config;
 use crate::connections::{Activity, Connection};
 use crate::context::{ChangeOptions, Context};
 use crate::delivery::Delivery;
+use crate::intake::{Intake, RequestStream};
 use crate::invoke::Front;
 use crate::link::Outbound;
-use crate::memory::{self, Held};
+use crate::memory::{self, Held, Memory};
 use crate::metadata::Metadata;
 use crate::rules::Rules;
 use crate::status::Status;
 use crate::stream::{Outgoing, Responses};
-use crate::unread::{self, Recipient};
+use crate::unread::Recipient;
 use crate::{methods, spans};
 
 /// Answers a gRPC request within its `grpc-timeout`, and counts it. The connection's task polls the
@@ -54,10 +55,10 @@ pub(crate) async fn answer(
     to: Outbound,
 ) {
     let metadata = &head.metadata;
-    let config = &context.config;
-    let counters = head.path.counters();
-    let mut observer = counters
-        .map(|method| CallObserver::start(method, metadata, connection.remote, config, head.began));
+    let method = head.path.method();
+    let mut observer = method.map(|method| {
+        CallObserver::start(context, method, metadata, connection.remote, head.began)
+    });
     let span = observer
         .as_mut()
         .map_or_else(Span::default, |observer| observer.trace(metadata, connection.local));
@@ -72,7 +73,7 @@ pub(crate) async fn answer(
             let logged = observer.as_ref().map(|observer| &observer.request);
             let front = Grpc {
                 metadata,
-                messages: Messages::new(to.inbound(), &head.encoding, config, counters)?,
+                messages: Messages::new(to.inbound(), &head.encoding, &context.config, method)?,
                 logged,
             };
             let (service, name) = match &head.path {
@@ -81,8 +82,7 @@ pub(crate) async fn answer(
                     methods::names(path).ok_or_else(|| headers::malformed_path(path))?
                 }
             };
-            let mut reply =
-                methods::dispatch(context.clone(), call, service, name, front).await??;
+            let mut reply = methods::dispatch(context, call, service, name, front).await??;
             // As in grpc-go, a call that fails before its first message has its status in the headers.
             if let Reply::Stream(responses, first) = &mut reply {
                 responses.recipient.set(&activity);
@@ -97,6 +97,7 @@ pub(crate) async fn answer(
     };
     // As in grpc-go, the response to a compressed request is compressed.
     let gzip = head.encoding == Encoding::Gzip;
+    let shared = &context.shared;
     let subtype = head.subtype.as_deref();
     match result {
         Ok(Reply::Unary(mut data, digest)) => {
@@ -104,17 +105,17 @@ pub(crate) async fn answer(
                 observer.end(Code::OK, Some(&data[PREFIX_BYTES..]));
             }
             if gzip {
-                data = Box::pin(response::compress(data)).await;
+                data = Box::pin(response::compress(data, &shared.memory)).await;
             }
             if data.len() > memory::SMALL_BYTES_MAX {
-                data = unread::until_received(data, Recipient::of(&activity));
+                data = shared.memory.unread.until_received(data, Recipient::of(&activity));
             }
             let headers = response::headers(subtype, gzip, digest);
             to.respond(&headers, data, &response::trailers(&Ok(())), activity);
         }
         Ok(Reply::Stream(responses, first)) => {
             let _mark = activity.stream();
-            let is_finite = counters.is_some_and(|method| !method.is_endless());
+            let is_finite = method.is_some_and(|method| !method.is_endless());
             let _delivery = is_finite.then(|| Delivery::on(activity.clone()));
             drop(activity);
             let mut call = observer.and_then(CallObserver::into_stream);
@@ -128,7 +129,15 @@ pub(crate) async fn answer(
                 return to.headers(&only, true);
             }
             to.headers(&response::headers(subtype, gzip, None), false);
-            let mut sending = Box::pin(streaming::send(&to, responses, first, counters, gzip));
+            let mut sending = Box::pin(streaming::send(
+                &to,
+                responses,
+                first,
+                method,
+                gzip,
+                &shared.call_metrics,
+                &shared.memory,
+            ));
             let result = before(head.deadline, sending.as_mut()).await;
             if let Some(call) = &mut call {
                 call.end(result.as_ref().err().map_or(Code::OK, |status| status.code));
@@ -188,7 +197,7 @@ enum Reply {
 
 impl Front for Grpc<'_> {
     type Response = Result<Reply, Status>;
-    type Requests = Messages;
+    type Requests = RequestStream<Messages>;
 
     fn change_options(&self) -> Result<ChangeOptions, Status> {
         self.metadata.change_options()
@@ -198,25 +207,29 @@ impl Front for Grpc<'_> {
         mut self,
         rules: &Rules<Q>,
         config: &Config,
+        intake: &Intake,
     ) -> Result<Q, Status> {
-        let payload = self.messages.only().await?;
-        (rules.check_encoded)(&payload, config)?;
-        let request = self
-            .messages
-            .decode(payload.clone())
-            .map_err(|status| (rules.explain_undecodable)(&payload).unwrap_or(status))?;
+        let payload = self.messages.only(intake).await?;
+        (rules.check_encoded)(&payload, config, &intake.limits)?;
+        let request = self.messages.decode(payload.clone()).map_err(|status| {
+            (rules.explain_undecodable)(&payload, &intake.limits).unwrap_or(status)
+        })?;
         if let Some(logged) = self.logged {
             let _ = logged.set(payload);
         }
         Ok(request)
     }
 
-    fn requests(self) -> Messages {
-        self.messages
+    fn requests(self, intake: &Arc<Intake>) -> Self::Requests {
+        RequestStream { reader: self.messages, intake: intake.clone() }
     }
 
-    async fn unary_response<R: Message + 'static>(message: R, is_write: bool) -> Self::Response {
-        let data = response::encode_response(message, is_write).await?;
+    async fn unary_response<R: Message + 'static>(
+        message: R,
+        is_write: bool,
+        memory: &Arc<Memory>,
+    ) -> Self::Response {
+        let data = response::encode_response(message, is_write, memory).await?;
         Ok(Reply::Unary(data, None))
     }
 

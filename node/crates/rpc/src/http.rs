@@ -16,10 +16,10 @@ use servemux::Found;
 use self::health::{LIVEZ, READYZ};
 use self::response::{JSON, error, method_not_allowed, plain};
 use crate::config::{Config, Serves};
-use crate::connections::{self, Connection};
+use crate::connections::Connection;
 use crate::context::Context;
 use crate::handlers::usage;
-use crate::{call_metrics, http_metrics, limits, memory, methods, spans, unread};
+use crate::{methods, spans};
 
 /// The prefix of the paths of profiles.
 const PROFILES: &str = "/debug/pprof/";
@@ -135,25 +135,26 @@ async fn metrics_or_health(
 
 /// The text of `/metrics`.
 fn metrics(context: &Context) -> String {
-    let scrape = http_metrics::Scrape::begin();
-    let methods = methods::all_counters();
+    let shared = &context.shared;
+    let scrape = shared.http_metrics.begin_scrape();
+    let methods = methods::all();
     let mut text = metrics::Text::default();
-    call_metrics::write(&mut text, &methods);
-    connections::write(&mut text);
-    limits::write(&mut text);
+    shared.call_metrics.write(&mut text, &methods);
+    shared.connections.write(&mut text);
+    shared.limits.write(&mut text);
     text.gauge(
         "quorate_auth_passwords_waiting",
         "Passwords of logins and of new users that wait for their hash.",
         context.member.passwords_waiting(),
     );
-    memory::write(&mut text, context.member.state.get().mvcc.watch_hub());
-    unread::write(&mut text);
+    shared.memory.write(&mut text, context.member.state.get().mvcc.watch_hub());
+    shared.memory.unread.write(&mut text);
     scrape.write(&mut text);
     spans::write(&mut text);
-    debug::write(&mut text);
+    shared.http_metrics.write_profiles(&mut text);
     usage::write(context, &mut text);
     if context.config.extensive_metrics {
-        call_metrics::write_took(&mut text, &methods);
+        shared.call_metrics.write_took(&mut text, &methods);
     }
     context.member.metrics_text() + &text.finish()
 }

@@ -4,12 +4,13 @@
 //! memory of clients, as they do later in the call.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::memory::{self, Held, Level};
+use crate::memory::{self, Held, Level, Memory};
 use crate::status::Status;
-use crate::unread::{self, Recipient};
+use crate::unread::{Recipient, Unread};
 
 /// A call takes its request in parts of at most this size, or of one frame.
 const PART_BYTES_MAX: usize = 16 * 1024;
@@ -35,13 +36,13 @@ pub(crate) struct Inbox {
 
 impl Inbox {
     /// Appends `data`, unless clients would then hold more than `level`.
-    pub(crate) fn push(&mut self, data: &[u8], level: Level) {
+    pub(crate) fn push(&mut self, data: &[u8], level: Level, memory: &Arc<Memory>) {
         if self.failure.is_some() {
             return;
         }
         self.bytes += data.len();
         if self.is_counted()
-            && let Err(status) = self.held.grow_within(level, self.bytes)
+            && let Err(status) = self.held.grow_within(memory, level, self.bytes)
         {
             *self = Self { failure: Some(Box::new(status)), ..Self::default() };
         } else if self.last_part.is_empty() {
@@ -85,9 +86,9 @@ impl Inbox {
     }
 
     /// Lets the connection be closed if counted bytes stay for long while memory is short.
-    pub(crate) fn mark_closable(&mut self, connection: &Recipient) {
+    pub(crate) fn mark_closable(&mut self, connection: &Recipient, unread: &Arc<Unread>) {
         if self.is_counted() && self.closable.is_none() {
-            self.closable = Some(unread::until_received(Bytes::new(), connection.clone()));
+            self.closable = Some(unread.until_received(Bytes::new(), connection.clone()));
         }
     }
 }

@@ -14,7 +14,8 @@ use server::reconfig_check::digest::Digest;
 use crate::admission;
 use crate::config::Config;
 use crate::context::{CallInfo, ChangeOptions, Context};
-use crate::memory::Held;
+use crate::intake::Intake;
+use crate::memory::{Held, Memory};
 use crate::rules::Rules;
 use crate::status::Status;
 use crate::stream::{Encode, Requests, Responses};
@@ -35,16 +36,18 @@ pub(crate) trait Front {
         self,
         rules: &Rules<Q>,
         config: &Config,
+        intake: &Intake,
     ) -> impl Future<Output = Result<Q, Status>> + Send;
 
     /// The requests of a method whose client sends a stream.
-    fn requests(self) -> Self::Requests;
+    fn requests(self, intake: &Arc<Intake>) -> Self::Requests;
 
     /// The response of a unary call. If it cannot be sent and `is_write` is true, the client gets
     /// [`Status::after_write`].
     fn unary_response<R: Message + 'static>(
         message: R,
         is_write: bool,
+        memory: &Arc<Memory>,
     ) -> impl Future<Output = Self::Response> + Send;
 
     /// Adds the digest of the membership to the metadata of a response.
@@ -59,7 +62,7 @@ pub(crate) trait Front {
 
 /// A call with one request and one response.
 pub(crate) async fn unary<F, Q, R, H>(
-    context: Arc<Context>,
+    context: &Arc<Context>,
     call: CallInfo,
     front: F,
     rules: &Rules<Q>,
@@ -71,21 +74,21 @@ where
     R: Message + 'static,
     H: Future<Output = Result<R, Status>>,
 {
-    let request = front.request(rules, &context.config).await?;
+    let request = front.request(rules, &context.config, &context.shared.intake).await?;
     if rules.waits_for_election {
-        admission::wait_for_election(&context, &call).await;
+        admission::wait_for_election(context, &call).await;
     }
-    admit_and_permit(&context, &call, rules, &request).await?;
+    admit_and_permit(context, &call, rules, &request).await?;
     let is_write = (rules.is_write)(&request);
     let span = call.span.child(|| (rules.span)(&request));
-    let message = handler(context, call.credentials, request).await?;
+    let message = handler(context.clone(), call.credentials, request).await?;
     drop(span);
-    Ok(F::unary_response(message, is_write).await)
+    Ok(F::unary_response(message, is_write, &context.shared.memory).await)
 }
 
 /// [`unary`] for a membership change, whose handler also takes [`ChangeOptions`].
 pub(crate) async fn unary_with_options<F, Q, R, H>(
-    context: Arc<Context>,
+    context: &Arc<Context>,
     call: CallInfo,
     front: F,
     rules: &Rules<Q>,
@@ -104,7 +107,7 @@ where
 
 /// [`unary`] for a handler that also returns the digest of the membership.
 pub(crate) async fn unary_with_digest<F, Q, R, H>(
-    context: Arc<Context>,
+    context: &Arc<Context>,
     call: CallInfo,
     front: F,
     rules: &Rules<Q>,
@@ -132,7 +135,7 @@ where
 
 /// A call with one request and a stream of responses.
 pub(crate) async fn server_stream<F, Q, R, H>(
-    context: Arc<Context>,
+    context: &Arc<Context>,
     call: CallInfo,
     front: F,
     rules: &Rules<Q>,
@@ -144,16 +147,16 @@ where
     R: Message,
     H: Future<Output = Result<Responses, Status>>,
 {
-    let request = front.request(rules, &context.config).await?;
-    admit_and_permit(&context, &call, rules, &request).await?;
+    let request = front.request(rules, &context.config, &context.shared.intake).await?;
+    admit_and_permit(context, &call, rules, &request).await?;
     let _span = call.span.child(|| (rules.span)(&request));
-    let responses = handler(context, call.credentials, request, F::encode).await?;
+    let responses = handler(context.clone(), call.credentials, request, F::encode).await?;
     Ok(F::stream_response(responses))
 }
 
 /// [`server_stream`] for a stream that lasts, and whose handler therefore applies `hasleader` itself.
 pub(crate) async fn lasting_server_stream<F, Q, R, H>(
-    context: Arc<Context>,
+    context: &Arc<Context>,
     call: CallInfo,
     front: F,
     rules: &Rules<Q>,
@@ -165,7 +168,7 @@ where
     R: Message,
     H: Future<Output = Result<Responses, Status>>,
 {
-    admission::wait_for_election(&context, &call).await;
+    admission::wait_for_election(context, &call).await;
     let require_leader = call.require_leader;
     let remote = call.remote;
     let span = call.span.clone();
@@ -179,7 +182,7 @@ where
 /// A call with a stream in each direction. It is admitted before its first request, so its rules
 /// cannot depend on one.
 pub(crate) async fn bidi_stream<F, R, H>(
-    context: Arc<Context>,
+    context: &Arc<Context>,
     call: CallInfo,
     front: F,
     rules: &Rules<()>,
@@ -190,9 +193,10 @@ where
     R: Message,
     H: Future<Output = Result<Responses, Status>>,
 {
-    admission::wait_for_election(&context, &call).await;
-    admit_and_permit(&context, &call, rules, &()).await?;
-    let responses = handler(context, call, front.requests(), F::encode).await?;
+    admission::wait_for_election(context, &call).await;
+    admit_and_permit(context, &call, rules, &()).await?;
+    let requests = front.requests(&context.shared.intake);
+    let responses = handler(context.clone(), call, requests, F::encode).await?;
     Ok(F::stream_response(responses))
 }
 

@@ -11,19 +11,23 @@
 //!
 //! Each module uses only modules that come before it in this list:
 //!
-//! - `config`, `status`: the configuration, and the error of a call.
-//! - `limits`, `spans`, `call_metrics`, `request_log`: the metrics, the traces and the log of calls.
-//! - `backlog`, `footprint`, `connections`, `delivery`, `unread`, `memory`, `arrival`: the file
-//!   descriptors, the memory and the time that clients may use.
+//! - `config`, `status`, `method`: the configuration, the error of a call, and the names of a method.
+//! - `limits`, `spans`, `call_metrics`, `http_metrics`, `request_log`: the metrics, the traces and
+//!   the log of calls.
+//! - `client_usage`, `scans`: the calls and the watchers of each client, and the space by prefix.
+//! - `backlog`, `footprint`, `connections`, `delivery`, `unread`, `memory`, `intake`, `arrival`: the
+//!   file descriptors, the memory and the time that clients may use.
+//! - `locks`, `relay`: the queues of locks, and the watch streams that must be woken.
+//! - `shared`: the list of all parts above that a member has once.
 //! - `context`, `stream`: what a handler works with: the member, the metadata of its call, and
 //!   streams of messages.
-//! - `client_usage`: the calls and the watchers of each client.
 //! - `rules`, `admission`: what a method can require, and the checks before a handler runs.
 //! - `handlers`: the services KV, Watch, Lease, Cluster, Maintenance, Auth, Lock, Election,
 //!   Health and Usage.
 //! - `invoke`: the steps of a call in any protocol: admit, permit, call.
-//! - `methods`: the table of all methods, with their rules, handlers and counters.
-//! - `metadata`, `call_observer`: the metadata of a call from its headers, and the counting of a call.
+//! - `methods`: the table of all methods, with their rules and handlers.
+//! - `metadata`, `call_observer`: the metadata of a call from its headers, and its way into the
+//!   metrics, the trace, the log and the usage.
 //! - `inbox`, `link`, `body`: the streams of an HTTP/2 connection, and the bodies of plain HTTP.
 //! - `grpc`: gRPC's framing, deadlines and compression.
 //! - `http`: the Host check, CORS, and the routes of plain HTTP.
@@ -63,26 +67,30 @@ mod handlers;
 mod http;
 mod http_metrics;
 mod inbox;
+mod intake;
 mod invoke;
 mod limits;
 mod link;
 mod locks;
 mod memory;
 mod metadata;
+mod method;
 mod methods;
 mod relay;
 mod request_log;
 mod router;
 mod rules;
+mod scans;
 mod serve;
 mod session;
+mod shared;
 mod spans;
 mod status;
 mod stream;
 mod unread;
 
-pub use config::{Config, Serves};
-pub use connections::set_open_files;
+pub use config::{Config, ProcessLimits, Serves};
 pub use context::Context;
-pub use memory::{response_bytes_max_of, set_process_bytes};
+pub use memory::response_bytes_max_of;
 pub use serve::serve;
+pub use shared::Shared;

@@ -42,52 +42,53 @@ const LABELS: [&str; 13] = [
     "calls",
 ];
 
-static EXCEEDED: [AtomicU64; LABELS.len()] = [const { AtomicU64::new(0) }; LABELS.len()];
+/// How often the clients of a member have reached each limit.
+#[derive(Debug, Default)]
+pub(crate) struct LimitCounts {
+    exceeded: [AtomicU64; LABELS.len()],
+    /// In the order of [`http2::Limit::ALL`].
+    http2_reached: [AtomicU64; http2::Limit::ALL.len()],
+    closed_connections: AtomicU64,
+}
 
-/// In the order of [`http2::Limit::ALL`].
-static HTTP2_REACHED: [AtomicU64; http2::Limit::ALL.len()] =
-    [const { AtomicU64::new(0) }; http2::Limit::ALL.len()];
-
-static CLOSED_CONNECTIONS: AtomicU64 = AtomicU64::new(0);
-
-impl Limit {
+impl LimitCounts {
     /// Counts a request that has exceeded this limit.
-    pub(crate) fn count(self) {
-        EXCEEDED[self as usize].fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn count(&self, limit: Limit) {
+        self.exceeded[limit as usize].fetch_add(1, Ordering::Relaxed);
     }
-}
 
-/// Counts that a connection has reached a limit of HTTP/2.
-pub(crate) fn count_http2(limit: http2::Limit) {
-    if let Some(index) = http2::Limit::ALL.iter().position(|other| *other == limit) {
-        HTTP2_REACHED[index].fetch_add(1, Ordering::Relaxed);
+    /// Counts that a connection has reached a limit of HTTP/2.
+    pub(crate) fn count_http2(&self, limit: http2::Limit) {
+        if let Some(index) = http2::Limit::ALL.iter().position(|other| *other == limit) {
+            self.http2_reached[index].fetch_add(1, Ordering::Relaxed);
+        }
     }
-}
 
-/// Counts a connection that was closed at a limit of HTTP/2.
-pub(crate) fn count_closed_connection() {
-    CLOSED_CONNECTIONS.fetch_add(1, Ordering::Relaxed);
-}
+    /// Counts a connection that was closed at a limit of HTTP/2.
+    pub(crate) fn count_closed_connection(&self) {
+        self.closed_connections.fetch_add(1, Ordering::Relaxed);
+    }
 
-/// Writes the metrics.
-pub(crate) fn write(text: &mut Text) {
-    text.labelled(
-        "quorate_client_requests_over_limit_total",
-        "counter",
-        "Requests of clients that failed at a limit.",
-        &series(LABELS, &EXCEEDED),
-    );
-    text.labelled(
-        "quorate_client_http2_limits_reached_total",
-        "counter",
-        "Times that a client connection reached a limit of HTTP/2.",
-        &series(http2::Limit::ALL.map(http2::Limit::name), &HTTP2_REACHED),
-    );
-    text.counter(
-        "quorate_client_connections_over_limit_total",
-        "Client connections closed because they reached a limit of HTTP/2: too many pings, or a header block that is too large.",
-        CLOSED_CONNECTIONS.load(Ordering::Relaxed),
-    );
+    /// Writes the metrics.
+    pub(crate) fn write(&self, text: &mut Text) {
+        text.labelled(
+            "quorate_client_requests_over_limit_total",
+            "counter",
+            "Requests of clients that failed at a limit.",
+            &series(LABELS, &self.exceeded),
+        );
+        text.labelled(
+            "quorate_client_http2_limits_reached_total",
+            "counter",
+            "Times that a client connection reached a limit of HTTP/2.",
+            &series(http2::Limit::ALL.map(http2::Limit::name), &self.http2_reached),
+        );
+        text.counter(
+            "quorate_client_connections_over_limit_total",
+            "Client connections closed because they reached a limit of HTTP/2: too many pings, or a header block that is too large.",
+            self.closed_connections.load(Ordering::Relaxed),
+        );
+    }
 }
 
 /// The counts with their values of the label `limit`.

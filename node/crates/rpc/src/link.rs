@@ -21,9 +21,9 @@ use crate::connections::Activity;
 use crate::delivery::Delivery;
 use crate::footprint::{self, Charge, Footprint};
 use crate::inbox::Inbox;
-use crate::memory::{Level, SMALL_BYTES_MAX};
+use crate::memory::{Level, Memory, SMALL_BYTES_MAX};
 use crate::status::Status;
-use crate::unread::Recipient;
+use crate::unread::{Recipient, Unread};
 
 /// The slices of one write; a frame of a large message needs two.
 const SLICES_MAX: usize = 32;
@@ -149,13 +149,19 @@ impl State {
     }
 
     /// Keeps a part of a request for its call.
-    pub(crate) fn push(&mut self, stream: Stream, data: &[u8], is_complete: bool) {
+    pub(crate) fn push(
+        &mut self,
+        stream: Stream,
+        data: &[u8],
+        is_complete: bool,
+        memory: &Arc<Memory>,
+    ) {
         let Some(open) = self.get(stream) else {
             return;
         };
         // A client that sends without reading must leave room for the requests of others.
         let level = if open.writer.is_some() { Level::All } else { Level::Ceiling };
-        open.inbox.push(data, level);
+        open.inbox.push(data, level, memory);
         open.is_complete = is_complete;
         if let Some(reader) = open.reader.take() {
             reader.wake();
@@ -179,7 +185,7 @@ impl State {
     pub(crate) fn trim(&mut self) {
         if self.protocol.buffer_bytes() > TIGHT_BUFFER_BYTES_MAX
             && !self.protocol.has_output()
-            && footprint::is_tight()
+            && self.memory.is_tight()
         {
             self.protocol.shrink();
         }
@@ -216,9 +222,9 @@ impl State {
     }
 
     /// Frees the buffers that are not in use. Input that waits makes `connection` closable.
-    pub(crate) fn shrink(&mut self, connection: &Recipient) {
+    pub(crate) fn shrink(&mut self, connection: &Recipient, unread: &Arc<Unread>) {
         for open in self.streams.iter_mut().flatten() {
-            open.inbox.mark_closable(connection);
+            open.inbox.mark_closable(connection, unread);
         }
         self.protocol.shrink();
         while self.streams.pop_if(|open| open.is_none()).is_some() {}

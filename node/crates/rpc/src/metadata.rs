@@ -9,7 +9,7 @@ use server::reconfig_check::digest::Digest;
 use telemetry::trace::Span;
 use tls::Remote;
 
-use crate::call_metrics::ClientVersion;
+use crate::call_metrics::{ClientVersion, ClientVersions};
 use crate::context::{CallInfo, ChangeOptions};
 use crate::status::Status;
 
@@ -39,21 +39,21 @@ pub(crate) struct Metadata {
 
 impl Metadata {
     /// The metadata in these headers.
-    pub(crate) fn of(headers: &HeaderMap) -> Self {
+    pub(crate) fn of(headers: &HeaderMap, versions: &ClientVersions) -> Self {
         let mut metadata = Self::default();
         for (name, value) in headers {
-            metadata.add(name.as_str().as_bytes(), value.as_bytes());
+            metadata.add(name.as_str().as_bytes(), value.as_bytes(), versions);
         }
         metadata
     }
 
     /// Adds a field whose name is in lower case.
-    pub(crate) fn add(&mut self, name: &[u8], value: &[u8]) {
+    pub(crate) fn add(&mut self, name: &[u8], value: &[u8], versions: &ClientVersions) {
         let header = || HeaderValue::from_bytes(value).ok();
         match name {
             b"client-api-version" if self.version.is_none() => {
                 let text = str::from_utf8(value).ok();
-                let version = ClientVersion::of(text.filter(|text| text.is_ascii()));
+                let version = versions.find(text.filter(|text| text.is_ascii()));
                 self.version = Some((version, text.is_some()));
             }
             b"hasleader" if self.require_leader.is_none() => {
@@ -73,8 +73,8 @@ impl Metadata {
     }
 
     /// The version of the client's API, for the metrics.
-    pub(crate) fn client_version(&self) -> ClientVersion {
-        self.version.map_or_else(|| ClientVersion::of(None), |(version, _)| version)
+    pub(crate) fn client_version(&self, versions: &ClientVersions) -> ClientVersion {
+        self.version.map_or_else(|| versions.find(None), |(version, _)| version)
     }
 
     /// The fields of tracing, of membership changes and of `Status`.

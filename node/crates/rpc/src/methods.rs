@@ -1,6 +1,6 @@
 //! The table of all methods: name, handler, rules, and how each is counted.
 //!
-//! A new method is a row here and a handler. Every protocol finds its methods here ([`counters`],
+//! A new method is a row here and a handler. Every protocol finds its methods here ([`find`],
 //! [`dispatch`]).
 //!
 //! ```text
@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The function of [`invoke`] also gives the label `grpc_type` of the metrics. The optional mark is
-//! [`diagnosis`](Method::diagnosis). The paths after `at` are those
+//! [`diagnosis`](Row::diagnosis). The paths after `at` are those
 //! of the JSON gateway; it does not serve a method without one. The rows are in the order of
 //! `/metrics`, with frequent methods first, since they are searched linearly.
 
@@ -21,10 +21,10 @@ use api::health::{HealthCheckRequest, HealthListRequest};
 use api::{v3electionpb, v3lockpb};
 
 use crate::admission;
-use crate::call_metrics::{Counters, Kind};
 use crate::context::{CallInfo, Context};
 use crate::handlers::{auth, cluster, election, kv, lease, lock, maintenance, usage, watch};
 use crate::invoke::{self, Front};
+use crate::method::{Kind, METHODS_CAPACITY, Method};
 use crate::rules::Basis::{CaughtUp, Current, Own};
 use crate::rules::Needs::{self, CheckedByHandler, Nothing, Root, User};
 use crate::rules::Rules;
@@ -54,9 +54,9 @@ macro_rules! methods {
             $invoke:ident($request:ty) => $handler:path,
             $($rule:ident: $value:expr),+;
     )*})*) => {
-        static METHODS: [Method; [$($($name,)*)*].len()] = [$($(
-            Method::new($service, $name, methods!(@kind $invoke), &[$($($path),+)?])$(.$mark())?,
-        )*)*];
+        static METHODS: [Row; [$($($name,)*)*].len()] = numbered([$($(
+            Row::new($service, $name, methods!(@kind $invoke), &[$($($path),+)?])$(.$mark())?,
+        )*)*]);
     };
     (@function $function:ident,
         |$context:ident, $call:ident, $service_name:ident, $method_name:ident, $front:ident| $other:expr,
@@ -67,7 +67,7 @@ macro_rules! methods {
         )*})*
     ) => {
         async fn $function<F: Front>(
-            $context: Arc<Context>,
+            $context: &Arc<Context>,
             $call: CallInfo,
             $service_name: &str,
             $method_name: &str,
@@ -267,20 +267,24 @@ methods! {
 }
 
 /// The part of a row that does not depend on the types of its messages.
-struct Method {
-    counters: Counters,
+struct Row {
+    method: Method,
     gateway_paths: &'static [&'static str],
     is_diagnosis: bool,
 }
 
-impl Method {
+impl Row {
     const fn new(
         service: &'static str,
         name: &'static str,
         kind: Kind,
         gateway_paths: &'static [&'static str],
     ) -> Self {
-        Self { counters: Counters::new(service, name, kind), gateway_paths, is_diagnosis: false }
+        Self {
+            method: Method { service, name, kind, index: 0 },
+            gateway_paths,
+            is_diagnosis: false,
+        }
     }
 
     /// The member answers before it has published itself, so that `quorate explain` and the operator
@@ -291,33 +295,44 @@ impl Method {
     }
 }
 
+/// Gives each method its [`Method::index`].
+const fn numbered<const ROWS: usize>(mut rows: [Row; ROWS]) -> [Row; ROWS] {
+    assert!(ROWS <= METHODS_CAPACITY, "the table has too many rows: raise METHODS_CAPACITY");
+    let mut index = 0;
+    while index < ROWS {
+        rows[index].method.index = index;
+        index += 1;
+    }
+    rows
+}
+
 /// Runs a call: waits for the start of the member, and passes the call to [`invoke`] with the rules and
 /// the handler of its method.
 pub(crate) async fn dispatch<F: Front>(
-    context: Arc<Context>,
+    context: &Arc<Context>,
     call: CallInfo,
     service: &str,
     name: &str,
     front: F,
 ) -> Result<F::Response, Status> {
     if !context.member.lifecycle.is_published() {
-        let is_diagnosis = find(service, name).is_some_and(|method| method.is_diagnosis);
+        let is_diagnosis = row(service, name).is_some_and(|row| row.is_diagnosis);
         // Boxed, so that the tasks of all later calls stay small.
-        Box::pin(admission::wait_for_start(&context, &call, is_diagnosis)).await?;
+        Box::pin(admission::wait_for_start(context, &call, is_diagnosis)).await?;
     }
     dispatch_frequent(context, call, service, name, front).await
 }
 
-/// The counters of a method; `None` if it is unknown.
-pub(crate) fn counters(service: &str, name: &str) -> Option<&'static Counters> {
-    find(service, name).map(|method| &method.counters)
+/// The method with these names; `None` if it is unknown.
+pub(crate) fn find(service: &str, name: &str) -> Option<&'static Method> {
+    row(service, name).map(|row| &row.method)
 }
 
-/// The counters of the method with the path `/service/method`; `None` if it is unknown.
-pub(crate) fn of_path(path: &[u8]) -> Option<&'static Counters> {
+/// The method with the path `/service/method`; `None` if it is unknown.
+pub(crate) fn of_path(path: &[u8]) -> Option<&'static Method> {
     let path = path.strip_prefix(b"/")?;
-    let mut all = METHODS.iter().map(|method| &method.counters);
-    all.find(|Counters { service, name, .. }| {
+    let mut all = METHODS.iter().map(|row| &row.method);
+    all.find(|Method { service, name, .. }| {
         path.len() == service.len() + 1 + name.len()
             && path.ends_with(name.as_bytes())
             && path.starts_with(service.as_bytes())
@@ -325,23 +340,22 @@ pub(crate) fn of_path(path: &[u8]) -> Option<&'static Counters> {
     })
 }
 
-/// The counters of all methods.
-pub(crate) fn all_counters() -> Vec<&'static Counters> {
-    METHODS.iter().map(|method| &method.counters).collect()
+/// All methods, in the order of the table.
+pub(crate) fn all() -> Vec<&'static Method> {
+    METHODS.iter().map(|row| &row.method).collect()
 }
 
 /// Each path of the JSON gateway, with the service and the name of its method.
 pub(crate) fn gateway_paths() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
-    METHODS.iter().flat_map(|method| {
-        let service = method.counters.service;
-        let name = method.counters.name;
-        method.gateway_paths.iter().map(move |path| (*path, service, name))
+    METHODS.iter().flat_map(|row| {
+        let Method { service, name, .. } = row.method;
+        row.gateway_paths.iter().map(move |path| (*path, service, name))
     })
 }
 
 /// Whether there is a service with this name.
 pub(crate) fn is_service(name: &str) -> bool {
-    METHODS.iter().any(|method| method.counters.service == name)
+    METHODS.iter().any(|row| row.method.service == name)
 }
 
 /// Service and method of `/service/method`; the service may contain slashes.
@@ -349,8 +363,8 @@ pub(crate) fn names(path: &str) -> Option<(&str, &str)> {
     path.strip_prefix('/')?.rsplit_once('/')
 }
 
-fn find(service: &str, name: &str) -> Option<&'static Method> {
-    METHODS.iter().find(|method| method.counters.name == name && method.counters.service == service)
+fn row(service: &str, name: &str) -> Option<&'static Row> {
+    METHODS.iter().find(|row| row.method.name == name && row.method.service == service)
 }
 
 fn unknown(service: &str, name: &str) -> Status {
@@ -367,11 +381,18 @@ mod tests {
 
     #[test]
     fn a_method_is_found_by_service_and_name() {
-        let range = counters("etcdserverpb.KV", "Range").map(Counters::path);
+        let range = find("etcdserverpb.KV", "Range").map(Method::path);
         assert_eq!(range.as_deref(), Some("/etcdserverpb.KV/Range"));
-        assert!(counters("etcdserverpb.Watch", "Range").is_none());
-        assert_eq!(of_path(b"/etcdserverpb.KV/Range").map(Counters::path), range);
+        assert!(find("etcdserverpb.Watch", "Range").is_none());
+        assert_eq!(of_path(b"/etcdserverpb.KV/Range").map(Method::path), range);
         assert!(of_path(b"/etcdserverpb.KV.Range").is_none());
+    }
+
+    #[test]
+    fn each_method_has_counters_of_its_own() {
+        for (index, method) in all().into_iter().enumerate() {
+            assert_eq!(method.index, index, "{}", method.name);
+        }
     }
 
     #[test]

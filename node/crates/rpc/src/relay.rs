@@ -11,26 +11,25 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
-type Due = Arc<Mutex<Vec<Arc<Notify>>>>;
+/// The streams of one serving thread that must be woken. While there are any, a [`Relay`] exists.
+#[derive(Clone, Default)]
+pub(crate) struct Due(Arc<Mutex<Vec<Arc<Notify>>>>);
 
-thread_local! {
-    /// The streams of this thread that must be woken. While there are any, a [`Relay`] exists.
-    static DUE: Due = Due::default();
-}
-
-/// Returns a function that notifies a task of the current runtime from any thread.
-pub(crate) fn wake(stream: Arc<Notify>) -> Wake {
-    let due = DUE.with(Arc::clone);
-    let runtime = Handle::current();
-    Box::new(move || {
-        let mut streams = due.lock();
-        streams.push(stream.clone());
-        if streams.len() == 1 {
-            drop(streams);
-            let relay = Relay(due.clone());
-            runtime.spawn(async move { drop(relay) });
-        }
-    })
+impl Due {
+    /// Returns a function that notifies a task of the current runtime from any thread.
+    pub(crate) fn wake(&self, stream: Arc<Notify>) -> Wake {
+        let due = self.clone();
+        let runtime = Handle::current();
+        Box::new(move || {
+            let mut streams = due.0.lock();
+            streams.push(stream.clone());
+            if streams.len() == 1 {
+                drop(streams);
+                let relay = Relay(due.clone());
+                runtime.spawn(async move { drop(relay) });
+            }
+        })
+    }
 }
 
 /// Wakes the streams when it is dropped, which also happens if the runtime has stopped.
@@ -38,7 +37,7 @@ struct Relay(Due);
 
 impl Drop for Relay {
     fn drop(&mut self) {
-        let streams = std::mem::take(&mut *self.0.lock());
+        let streams = std::mem::take(&mut *self.0.0.lock());
         for stream in streams {
             stream.notify_one();
         }
@@ -52,7 +51,8 @@ mod tests {
     #[tokio::test]
     async fn one_task_wakes_all_streams_of_a_thread() {
         let streams: Vec<Arc<Notify>> = (0..100).map(|_| Arc::default()).collect();
-        let wakes: Vec<Wake> = streams.iter().cloned().map(wake).collect();
+        let due = Due::default();
+        let wakes: Vec<Wake> = streams.iter().map(|stream| due.wake(stream.clone())).collect();
         for _ in 0..2 {
             std::thread::scope(|scope| {
                 scope.spawn(|| wakes.iter().for_each(|wake| wake()));

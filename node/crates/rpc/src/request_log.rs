@@ -13,11 +13,11 @@ use prost::Message;
 use server::request_text::{of_delete, of_put, of_range, of_txn};
 use tls::Remote;
 
-use crate::call_metrics::Counters;
+use crate::method::Method;
 
 /// A completed unary call.
 pub(crate) struct Ended<'a> {
-    pub method: &'static Counters,
+    pub method: &'static Method,
     pub remote: Remote,
     /// From the headers of the request to the response.
     pub took: Duration,

@@ -15,8 +15,9 @@ use http2::{Code, Stream};
 use hyper::body::Incoming;
 
 use crate::body::{ReplyBody, RequestBody};
+use crate::call_metrics::ClientVersions;
 use crate::config::Serves;
-use crate::connections::{self, Activity, Connection};
+use crate::connections::{Activity, Connection, Connections};
 use crate::context::Context;
 use crate::grpc::headers::{self, Head, Refusal};
 use crate::http::over_http2;
@@ -50,15 +51,18 @@ pub(crate) fn accept(
     serves: Serves,
     client: &Connection,
     now: Instant,
+    connections: &Connections,
+    versions: &ClientVersions,
 ) -> Option<(Accepted, usize)> {
-    let size = connections::check_headers(protocol.fields());
+    let size = connections.check_headers(protocol.fields());
     let size = size.and_then(|size| client.footprint.admit_call().map(|()| size));
     let headers_bytes = size.as_ref().copied().map_or(0, footprint::headers_bytes);
     let is_grpc_type = |(name, value)| name == b"content-type" && headers::is_grpc(value);
     if serves == Serves::Grpc || serves == Serves::All && protocol.fields().any(is_grpc_type) {
-        let head = size
-            .map_err(|status| Refusal::status(StatusCode::OK, &status, None))
-            .and_then(|_| Head::parse(protocol.fields(), serves.is_grpc_go(client.is_tls), now));
+        let head =
+            size.map_err(|status| Refusal::status(StatusCode::OK, &status, None)).and_then(|_| {
+                Head::parse(protocol.fields(), serves.is_grpc_go(client.is_tls), now, versions)
+            });
         match head {
             Ok(head) => {
                 let mut bytes = headers_bytes;
@@ -120,7 +124,8 @@ pub(crate) async fn answer_http2(
     let response = match head {
         Ok(head) => {
             let bytes_max = gateway::split::json_bytes_max(&context.config);
-            let (body, _window) = over_http2::invite_body(&to, &head.headers, bytes_max);
+            let (body, _window) =
+                over_http2::invite_body(&to, &head.headers, bytes_max, &context.shared.intake);
             let request = Request::from_parts(*head, RequestBody::Http2(body));
             answer(context, serves, connection, request).await
         }
@@ -164,7 +169,7 @@ pub(crate) async fn answer_http1(
     let line = line.map(|(name, value)| (name.as_bytes(), value.as_bytes()));
     let headers = request.headers().iter();
     let headers = headers.map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()));
-    if let Err(status) = connections::check_headers(headers.chain(line)) {
+    if let Err(status) = context.shared.connections.check_headers(headers.chain(line)) {
         return not_accepted(&status);
     }
     answer(context, serves, connection, request.map(RequestBody::Http1)).await
@@ -194,7 +199,7 @@ async fn answer(
     }
     let origin = plain_http::allowed_origin(config, serves, &request);
     let is_endless =
-        matches!(target, Some(gateway::Target::Method(route)) if route.counters.is_endless());
+        matches!(target, Some(gateway::Target::Method(route)) if route.method.is_endless());
     let mut response = match target {
         _ if request.method() == Method::OPTIONS => full(Response::new(Bytes::new())),
         Some(target) => gateway::answer(context, connection, target, request).await,

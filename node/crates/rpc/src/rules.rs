@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use crate::config::Config;
+use crate::limits::LimitCounts;
 use crate::spans::Child;
 use crate::status::Status;
 
@@ -22,9 +23,9 @@ pub(crate) struct Rules<Q> {
     pub is_write: fn(&Q) -> bool,
     /// Limits the lists in a request that is still protobuf, because their items need much more memory
     /// when they are decoded. Default: no limit.
-    pub check_encoded: fn(&Bytes, &Config) -> Result<(), Status>,
+    pub check_encoded: fn(&Bytes, &Config, &LimitCounts) -> Result<(), Status>,
     /// A better error than the usual one for protobuf that cannot be decoded. Default: none.
-    pub explain_undecodable: fn(&Bytes) -> Option<Status>,
+    pub explain_undecodable: fn(&Bytes, &LimitCounts) -> Option<Status>,
     /// The span of a request within that of its call. Default: none.
     pub span: fn(&Q) -> Child,
 }
@@ -38,8 +39,8 @@ impl<Q> Rules<Q> {
             always_admitted: false,
             waits_for_election: false,
             is_write: |_| false,
-            check_encoded: |_, _| Ok(()),
-            explain_undecodable: |_| None,
+            check_encoded: |_, _, _| Ok(()),
+            explain_undecodable: |_, _| None,
             span: |_| None,
         }
     }

@@ -18,12 +18,12 @@ use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
 
 use crate::config::Serves;
-use crate::connections::{self, Connection, OpenConnection};
+use crate::connections::{Connection, OpenConnection};
 use crate::context::Context;
 use crate::disconnect::ReadAhead;
 use crate::link::Socket;
 use crate::session::Session;
-use crate::{footprint, memory, router};
+use crate::{footprint, router};
 
 /// At shutdown, the time for small responses and the ends of streams to reach the client after all
 /// calls have ended. A client that does not read its watch would otherwise delay the shutdown for the
@@ -41,11 +41,11 @@ const GOAWAY: Duration = Duration::from_secs(1);
 const HTTP1_HEADERS_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// The read buffer of an HTTP/1 connection, which an idle one keeps. Larger headers get the status 431
-/// without a cause, so this too is well above the limit of [`connections::check_headers`].
+/// without a cause, so this too is well above the limit of `Connections::check_headers`.
 const HTTP1_BUFFER_BYTES_MAX: usize = 128 * 1024;
 
 /// The header lines of an HTTP/1 request; more get the status 431 without a cause. So many exceed the
-/// limit of [`connections::check_headers`] anyway.
+/// limit of `Connections::check_headers` anyway.
 const HTTP1_HEADERS_MAX: usize = 1024;
 
 /// The pause after a failed accept, for example when no file descriptors are left.
@@ -71,13 +71,15 @@ pub async fn serve(
     grace: Duration,
 ) -> std::io::Result<()> {
     let listener = listener.serve()?;
-    memory::share_out(context.member.state.get().mvcc.watch_hub());
+    let event_bytes_max = context.shared.memory.event_bytes_max();
+    context.member.state.get().mvcc.watch_hub().set_event_bytes_max(event_bytes_max);
+    let connections = &context.shared.connections;
     let mut stop = Stop { signal: context.member.lifecycle.stopping(), grace };
     let tasks = tokio_util::task::TaskTracker::new();
     loop {
         let accepted = tokio::select! {
             accepted = async {
-                connections::room(serves).await;
+                connections.room(serves).await;
                 listener.accept().await
             } => accepted,
             () = stop.begun() => break,
@@ -94,7 +96,7 @@ pub async fn serve(
         let mut stop = stop.clone();
         let port = listener.port.clone();
         // Counted before the next connection is accepted.
-        let open = OpenConnection::open();
+        let open = connections.open();
         let traced = socket.as_tcp().filter(|_| telemetry::trace::is_on());
         let local = traced.and_then(|socket| socket.local_addr().ok());
         tasks.spawn(async move {
@@ -212,6 +214,7 @@ async fn serve_http1(
         &client.lasting_calls,
         &brief_requests,
         client.footprint.charge(footprint::HTTP1_BYTES),
+        context.shared.connections.clone(),
     );
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())

@@ -17,12 +17,12 @@ use tokio::time::Sleep;
 
 use crate::calls::Calls;
 use crate::config::{Config, Serves};
-use crate::connections::{self, Connection, OpenConnection};
+use crate::connections::{Connection, OpenConnection};
 use crate::context::Context;
+use crate::grpc;
 use crate::link::{Link, Outbound, Socket, State, without_budget};
 use crate::router::{self, Accepted};
 use crate::unread::Recipient;
-use crate::{grpc, limits};
 
 /// The HTTP/2 receive window of a stream: what a call that does not read its requests can hold. It
 /// grows for a larger message while that is read.
@@ -33,7 +33,7 @@ const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
 /// A larger header list gets the HTTP status 431, which gRPC clients report without a cause. So this
-/// is well above the limit of [`check_headers`](crate::connections::check_headers), which names it.
+/// is well above the limit of [`check_headers`](crate::connections::Connections::check_headers), which names it.
 const HEADER_LIST_BYTES_MAX: u32 = 512 * 1024;
 
 /// Concurrent calls of a connection if `--max-concurrent-streams` has its default, which means no
@@ -62,7 +62,8 @@ const LINGER: Duration = Duration::from_secs(1);
 const LINGER_AFTER_SHUTDOWN: Duration = Duration::from_secs(60);
 
 thread_local! {
-    /// All connections of a thread read into this buffer, so that an idle one needs none.
+    /// All connections of a thread read into this buffer, so that an idle one needs none. It is
+    /// scratch space: no byte in it is used after the turn that has read it.
     static INPUT: RefCell<Box<[u8]>> = RefCell::new(vec![0; TURN_READ_BYTES_MAX].into());
 }
 
@@ -141,13 +142,13 @@ impl<'a> Session<'a> {
         let written = state.write(&link.task, TURN_WRITE_BYTES_MAX)?;
         state.trim();
         state.count_memory();
-        connections::evict();
+        self.context.shared.connections.evict();
         if self.client.footprint.is_evicted() {
             let text = "it had the most memory when all connections together reached their limit";
             return Err(io::Error::new(io::ErrorKind::OutOfMemory, text));
         }
         while let Some(limit) = state.protocol.take_limit() {
-            limits::count_http2(limit);
+            self.context.shared.limits.count_http2(limit);
         }
         let has_just_closed = self.notice_close(&state, now)?;
         if self.close_at.is_some() && written == Poll::Ready(true) && !self.has_sent_end {
@@ -191,27 +192,36 @@ impl<'a> Session<'a> {
                     return Ok(false);
                 }
             }
-            limits::count_http2(http2::Limit::Work);
+            self.context.shared.limits.count_http2(http2::Limit::Work);
             Ok(false)
         })
     }
 
     /// Passes input to the protocol, and returns the part that has to wait.
     fn receive<'i>(&mut self, state: &mut State, mut input: &'i [u8], now: Instant) -> &'i [u8] {
+        let shared = &self.context.shared;
         let time = now.duration_since(self.link.began);
         while let Some(event) = state.protocol.receive(&mut input, time) {
             match event {
                 Event::Request { stream, end } => {
                     state.count_memory();
                     let protocol = &mut state.protocol;
-                    let accepted = router::accept(protocol, stream, self.serves, self.client, now);
+                    let accepted = router::accept(
+                        protocol,
+                        stream,
+                        self.serves,
+                        self.client,
+                        now,
+                        &shared.connections,
+                        &shared.call_metrics.versions,
+                    );
                     if let Some((call, bytes)) = accepted {
                         state.open(stream, end, bytes);
                         let deadline = call.deadline();
                         self.calls.insert(stream.slot(), stream, call, deadline);
                     }
                 }
-                Event::Data { stream, data, end } => state.push(stream, data, end),
+                Event::Data { stream, data, end } => state.push(stream, data, end, &shared.memory),
                 Event::Reset { stream, .. } => {
                     state.end(stream);
                     self.calls.cancel(stream.slot());
@@ -249,7 +259,7 @@ impl<'a> Session<'a> {
             },
         );
         if !has_run_all {
-            limits::count_http2(http2::Limit::Work);
+            self.context.shared.limits.count_http2(http2::Limit::Work);
         }
         has_run_all
     }
@@ -265,7 +275,10 @@ impl<'a> Session<'a> {
         }
         self.calls.expire(now);
         if self.shrink_at.take_if(|at| *at <= now).is_some() {
-            state.shrink(&Recipient::from(&self.client.activity));
+            state.shrink(
+                &Recipient::from(&self.client.activity),
+                &self.context.shared.memory.unread,
+            );
             self.calls.shrink();
         }
         Ok(())
@@ -287,7 +300,7 @@ impl<'a> Session<'a> {
                 tracing::debug!(error, %peer, "closed a client connection that violated HTTP/2");
             }
             Close::Limit(limit) => {
-                limits::count_closed_connection();
+                self.context.shared.limits.count_closed_connection();
                 let advice = match limit {
                     http2::Limit::Pings => {
                         "the client must not ping more often than --grpc-keepalive-min-time, nor while it has no call; change its keepalive, or lower the flag"

@@ -16,10 +16,9 @@ use prost::Message;
 use tokio::sync::mpsc;
 
 use crate::backlog::{Backlog, UNSENT_BYTES_MAX};
-use crate::footprint;
-use crate::memory::{self, Held, Level, Line, SMALL_BYTES_MAX};
+use crate::memory::{self, Held, Level, Line, Memory, SMALL_BYTES_MAX, StreamMemory};
 use crate::status::Status;
-use crate::unread::{self, Recipient};
+use crate::unread::Recipient;
 
 /// How often a small message that waits checks whether its client has received the earlier ones. It
 /// then passes whatever others hold: the renewal of a lease must not depend on them.
@@ -93,7 +92,7 @@ pub(crate) enum Outgoing {
 pub(crate) struct Sender<R> {
     queue: mpsc::Sender<Outgoing>,
     encode: Encode<R>,
-    backlog: Arc<Backlog>,
+    memory: Arc<StreamMemory>,
     recipient: Recipient,
     outlet: OutletSlot,
 }
@@ -112,7 +111,7 @@ impl Room<'_> {
 
     /// Keeps only the memory, for data that becomes several messages.
     pub(crate) fn into_held(self) -> Held {
-        Held::without_limit(self.held.bytes())
+        self.held.without_backlogs()
     }
 }
 
@@ -120,7 +119,7 @@ impl Room<'_> {
 #[derive(Clone)]
 pub(crate) struct Bypass {
     outlet: OutletSlot,
-    backlog: Arc<Backlog>,
+    memory: Arc<StreamMemory>,
 }
 
 impl Bypass {
@@ -132,22 +131,27 @@ impl Bypass {
     /// The outlet, if the next message may use it: it would overtake no message of the [`Sender`],
     /// and memory is not limited. The caller must not use the sender at the same time.
     pub(crate) fn free_outlet(&self) -> Option<&dyn Outlet> {
-        let is_free =
-            self.backlog.bytes() == 0 && !Level::Scarce.is_reached() && !footprint::is_tight();
+        let is_free = self.memory.backlog.bytes() == 0
+            && !self.memory.all.has_reached(Level::Scarce)
+            && !self.memory.all.footprints.is_tight();
         self.outlet().filter(|_| is_free)
     }
 }
 
 impl<R: Message> Sender<R> {
     /// Creates a stream that queues at most this number of messages.
-    pub(crate) fn new(messages_max: usize, encode: Encode<R>) -> (Self, Responses) {
+    pub(crate) fn new(
+        memory: &Arc<Memory>,
+        messages_max: usize,
+        encode: Encode<R>,
+    ) -> (Self, Responses) {
         let (queue, receiver) = mpsc::channel(messages_max);
         let recipient = Recipient::default();
         let outlet = OutletSlot::default();
         let sender = Self {
             queue,
             encode,
-            backlog: Arc::default(),
+            memory: Arc::new(StreamMemory { all: memory.clone(), backlog: Backlog::default() }),
             recipient: recipient.clone(),
             outlet: outlet.clone(),
         };
@@ -156,7 +160,7 @@ impl<R: Message> Sender<R> {
 
     /// Returns the way past the queue. It needs messages that are not empty.
     pub(crate) fn bypass(&self) -> Bypass {
-        Bypass { outlet: self.outlet.clone(), backlog: self.backlog.clone() }
+        Bypass { outlet: self.outlet.clone(), memory: self.memory.clone() }
     }
 
     /// Waits for room and queues a message. Returns false if the stream has ended.
@@ -192,29 +196,35 @@ impl<R: Message> Sender<R> {
     /// Queues a message.
     pub(crate) fn send(&self, room: Room<'_>, message: &R) {
         let length = message.encoded_len();
-        let backlogs = [Some(self.backlog.clone()), self.recipient.backlog()];
-        let mut data = (self.encode)(message, length, Held::in_backlogs(length, backlogs));
-        if self.backlog.bytes() > SMALL_BYTES_MAX || Level::Scarce.is_reached() {
-            data = unread::until_received(data, self.recipient.clone());
+        let held = Held::message(&self.memory, self.recipient.backlog(), length);
+        let mut data = (self.encode)(message, length, held);
+        if self.memory.backlog.bytes() > SMALL_BYTES_MAX
+            || self.memory.all.has_reached(Level::Scarce)
+        {
+            data = self.memory.all.unread.until_received(data, self.recipient.clone());
         }
         room.place.send(Outgoing::Message(data));
     }
 
     fn has_memory(&self, bytes: usize) -> bool {
-        if self.backlog.bytes() + bytes <= SMALL_BYTES_MAX || !Level::Scarce.is_reached() {
+        if self.memory.backlog.bytes() + bytes <= SMALL_BYTES_MAX
+            || !self.memory.all.has_reached(Level::Scarce)
+        {
             return true;
         }
         let connection = self.recipient.backlog();
+        let memory = &self.memory.all;
         let line = line(bytes);
-        !must_shrink(&self.backlog, Level::Scarce)
-            && !connection.is_some_and(|backlog| must_shrink(&backlog, Level::ConnectionBacklog))
-            && line.has_room()
-            && !line.has_waiters()
+        !must_shrink(memory, &self.memory.backlog, Level::Scarce)
+            && !connection
+                .is_some_and(|backlog| must_shrink(memory, &backlog, Level::ConnectionBacklog))
+            && memory.has_room(line)
+            && !memory.has_waiters(line)
     }
 
     async fn wait_for_room(&self, bytes: usize) -> Option<Room<'_>> {
         let place = self.queue.reserve().await.ok()?;
-        wait_for_client(&self.backlog, Level::Scarce).await;
+        wait_for_client(&self.memory.all, &self.memory.backlog, Level::Scarce).await;
         if self.has_memory(bytes) {
             return Some(self.reserve(place, bytes));
         }
@@ -222,11 +232,11 @@ impl<R: Message> Sender<R> {
         let connection = self.recipient.backlog().unwrap_or_default();
         let in_line = async {
             let of_connection = connection.turn().await;
-            wait_for_client(&connection, Level::ConnectionBacklog).await;
-            (of_connection, line(bytes).wait().await)
+            wait_for_client(&self.memory.all, &connection, Level::ConnectionBacklog).await;
+            (of_connection, self.memory.all.wait(line(bytes)).await)
         };
         let received = async {
-            while self.backlog.bytes() + bytes > SMALL_BYTES_MAX {
+            while self.memory.backlog.bytes() + bytes > SMALL_BYTES_MAX {
                 tokio::time::sleep(RECEIVED_POLL).await;
             }
         };
@@ -238,7 +248,7 @@ impl<R: Message> Sender<R> {
 
     fn reserve<'a>(&self, place: mpsc::Permit<'a, Outgoing>, bytes: usize) -> Room<'a> {
         let held = if bytes > SMALL_BYTES_MAX {
-            Held::in_backlogs(bytes, [None, self.recipient.backlog()])
+            Held::reserved(&self.memory.all, self.recipient.backlog(), bytes)
         } else {
             Held::default()
         };
@@ -256,18 +266,18 @@ impl<R: Message> Sender<R> {
     }
 }
 
-fn line(bytes: usize) -> &'static Line {
-    if bytes > UNSENT_BYTES_MAX { &memory::LARGE_MESSAGES } else { &memory::MESSAGES }
+fn line(bytes: usize) -> Line {
+    if bytes > UNSENT_BYTES_MAX { Line::LargeMessages } else { Line::Messages }
 }
 
-fn must_shrink(backlog: &Backlog, level: Level) -> bool {
-    backlog.is_long() && level.is_reached()
+fn must_shrink(memory: &Memory, backlog: &Backlog, level: Level) -> bool {
+    backlog.is_long() && memory.has_reached(level)
 }
 
 /// Waits until the client has received its backlog, or others have released memory.
-async fn wait_for_client(backlog: &Backlog, level: Level) {
-    while must_shrink(backlog, level) {
-        unread::close_connections();
+async fn wait_for_client(memory: &Memory, backlog: &Backlog, level: Level) {
+    while must_shrink(memory, backlog, level) {
+        memory.unread.close_connections();
         let _ = tokio::time::timeout(memory::UNREAD_POLL, backlog.shrunk()).await;
     }
 }
@@ -291,10 +301,10 @@ mod tests {
 
     #[tokio::test]
     async fn the_outlet_does_not_overtake_a_queued_message() {
-        let _alone = memory::TEST_LOCK.lock().await;
+        let memory = &Arc::new(Memory::new(None, Arc::default()));
         let encode: Encode<pb::WatchResponse> =
             |message, _, held| held.attach_to(message.encode_to_vec().into());
-        let (sender, mut responses) = Sender::new(4, encode);
+        let (sender, mut responses) = Sender::new(memory, 4, encode);
         let bypass = sender.bypass();
         assert!(bypass.free_outlet().is_none());
         assert!(responses.outlet.set(Box::new(Open)).is_ok());
@@ -311,10 +321,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_stream_waits_for_memory_and_only_its_small_messages_pass() {
-        let _alone = memory::TEST_LOCK.lock().await;
+        let memory = &Arc::new(Memory::new(None, Arc::default()));
         let encode: Encode<pb::WatchResponse> = |_, _, held| held.attach_to(Bytes::new());
-        let (sender, _responses) = Sender::new(4, encode);
-        let peak = Held::without_limit(memory::process_bytes());
+        let (sender, _responses) = Sender::new(memory, 4, encode);
+        let peak = Held::without_limit(memory, memory.process_bytes());
         assert!(sender.try_room(SMALL_BYTES_MAX).is_some());
         let mut waiting = Box::pin(sender.room(SMALL_BYTES_MAX + 1));
         assert!(waiting.as_mut().now_or_never().is_none());

@@ -20,9 +20,14 @@ use crate::connections::Activity;
 /// a client with 10 MB/s receives 300 MB.
 const RECEIPT_MIN: Duration = Duration::from_secs(30);
 
-static CLOSED: AtomicU64 = AtomicU64::new(0);
-static WAITING: Mutex<Waiting> = Mutex::new(Waiting { next: 0, responses: BTreeMap::new() });
+/// The unread responses of all clients of a member.
+#[derive(Debug, Default)]
+pub(crate) struct Unread {
+    closed_connections: AtomicU64,
+    waiting: Mutex<Waiting>,
+}
 
+#[derive(Debug, Default)]
 struct Waiting {
     next: u64,
     responses: BTreeMap<u64, (Instant, Recipient)>,
@@ -57,84 +62,92 @@ impl From<&Weak<Activity>> for Recipient {
     }
 }
 
-/// Returns the same bytes, which count as unread until the last reference to them is dropped.
-pub(crate) fn until_received(response: Bytes, recipient: Recipient) -> Bytes {
-    struct Unread(Bytes, u64);
-    impl AsRef<[u8]> for Unread {
-        fn as_ref(&self) -> &[u8] {
-            &self.0
+impl Unread {
+    /// Returns the same bytes, which count as unread until the last reference to them is dropped.
+    pub(crate) fn until_received(self: &Arc<Self>, response: Bytes, recipient: Recipient) -> Bytes {
+        struct Listed {
+            response: Bytes,
+            number: u64,
+            list: Arc<Unread>,
         }
-    }
-    impl Drop for Unread {
-        fn drop(&mut self) {
-            WAITING.lock().responses.remove(&self.1);
+        impl AsRef<[u8]> for Listed {
+            fn as_ref(&self) -> &[u8] {
+                &self.response
+            }
         }
+        impl Drop for Listed {
+            fn drop(&mut self) {
+                self.list.waiting.lock().responses.remove(&self.number);
+            }
+        }
+        let mut waiting = self.waiting.lock();
+        let number = waiting.next;
+        waiting.next += 1;
+        let entry = (Instant::now(), recipient);
+        waiting.responses.insert(number, entry);
+        drop(waiting);
+        Bytes::from_owner(Listed { response, number, list: self.clone() })
     }
-    let mut waiting = WAITING.lock();
-    let number = waiting.next;
-    waiting.next += 1;
-    let entry = (Instant::now(), recipient);
-    waiting.responses.insert(number, entry);
-    drop(waiting);
-    Bytes::from_owner(Unread(response, number))
-}
 
-/// Closes the connections that have not received a response for too long.
-pub(crate) fn close_connections() {
-    close_older_than(RECEIPT_MIN);
-}
-
-fn close_older_than(age: Duration) {
-    let mut old: Vec<Weak<Activity>> = Vec::new();
-    let mut waiting = WAITING.lock();
-    // Removed, because every waiting stream calls this, and each would visit the responses of all.
-    while let Some(oldest) = waiting.responses.first_entry() {
-        if oldest.get().0.elapsed() < age {
-            break;
-        }
-        let (_, recipient) = oldest.remove();
-        old.extend(recipient.0.get().cloned());
+    /// Closes the connections that have not received a response for too long.
+    pub(crate) fn close_connections(&self) {
+        self.close_older_than(RECEIPT_MIN);
     }
-    drop(waiting);
-    let connections = old.iter().filter_map(Weak::upgrade);
-    let closed = connections.filter(|connection| connection.close()).count();
-    if closed > 0 {
-        CLOSED.fetch_add(closed as u64, Ordering::Relaxed);
-        tracing::warn!(
-            connections = closed,
-            "closing client connections that do not receive their responses, because clients hold too much memory"
+
+    fn close_older_than(&self, age: Duration) {
+        let mut old: Vec<Weak<Activity>> = Vec::new();
+        let mut waiting = self.waiting.lock();
+        // Removed, because every waiting stream calls this, and each would visit the responses of all.
+        while let Some(oldest) = waiting.responses.first_entry() {
+            if oldest.get().0.elapsed() < age {
+                break;
+            }
+            let (_, recipient) = oldest.remove();
+            old.extend(recipient.0.get().cloned());
+        }
+        drop(waiting);
+        let connections = old.iter().filter_map(Weak::upgrade);
+        let closed = connections.filter(|connection| connection.close()).count();
+        if closed > 0 {
+            self.closed_connections.fetch_add(closed as u64, Ordering::Relaxed);
+            tracing::warn!(
+                connections = closed,
+                "closing client connections that do not receive their responses, because clients hold too much memory"
+            );
+        }
+    }
+
+    /// Writes the metrics.
+    pub(crate) fn write(&self, text: &mut Text) {
+        text.counter(
+            "quorate_client_connections_closed_unread_total",
+            "Client connections closed because they did not receive their responses while clients held too much memory.",
+            self.closed_connections.load(Ordering::Relaxed),
         );
     }
-}
-
-/// Writes the metrics.
-pub(crate) fn write(text: &mut Text) {
-    text.counter(
-        "quorate_client_connections_closed_unread_total",
-        "Client connections closed because they did not receive their responses while clients held too much memory.",
-        CLOSED.load(Ordering::Relaxed),
-    );
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::footprint::Footprints;
 
     #[test]
     fn only_connections_with_old_unread_responses_are_closed() {
-        let _alone = crate::memory::TEST_LOCK.blocking_lock();
-        let reads = Arc::default();
-        let waits = Arc::<Activity>::default();
-        let received = until_received(Bytes::from_static(b"1"), Recipient::of(&reads));
-        let unread = until_received(Bytes::from_static(b"2"), Recipient::of(&waits));
+        let list = Arc::new(Unread::default());
+        let footprints = Arc::new(Footprints::new(usize::MAX, Arc::default()));
+        let reads = Arc::new(Activity::new(footprints.clone()));
+        let waits = Arc::new(Activity::new(footprints));
+        let received = list.until_received(Bytes::from_static(b"1"), Recipient::of(&reads));
+        let unread = list.until_received(Bytes::from_static(b"2"), Recipient::of(&waits));
         assert_eq!(&unread[..], b"2");
         drop(received);
-        assert_eq!(WAITING.lock().responses.len(), 1);
-        close_older_than(Duration::from_secs(3600));
+        assert_eq!(list.waiting.lock().responses.len(), 1);
+        list.close_older_than(Duration::from_secs(3600));
         assert!(!waits.is_closing());
-        close_older_than(Duration::ZERO);
+        list.close_older_than(Duration::ZERO);
         assert!(waits.is_closing() && !reads.is_closing());
-        assert!(WAITING.lock().responses.is_empty(), "visited only once");
+        assert!(list.waiting.lock().responses.is_empty(), "visited only once");
         drop(unread);
     }
 }

@@ -5,6 +5,7 @@
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use crate::report::{Load, Rate};
@@ -57,11 +58,14 @@ pub struct Traffic {
 }
 
 /// Chooses the calls of one thread that are counted, so that the others cost almost nothing.
-#[derive(Clone, Copy, Debug, Default)]
+///
+/// The fields are atomic so that the tasks of that thread can share it without a lock. They are only
+/// loaded and stored, which costs no more than plain fields; a second thread would lose counts.
+#[derive(Debug, Default)]
 pub struct Sampler {
-    slot: u64,
-    calls: u64,
-    random: u64,
+    slot: AtomicU64,
+    calls: AtomicU64,
+    random: AtomicU64,
 }
 
 /// A chosen call: for how many calls it stands.
@@ -74,25 +78,28 @@ pub struct Sample {
 impl Sampler {
     /// Decides about a call that begins at `now`.
     #[inline]
-    pub fn choose(&mut self, now: Duration) -> Option<Sample> {
+    pub fn choose(&self, now: Duration) -> Option<Sample> {
         let slot = now.as_secs() / SLOT_SECONDS;
-        if slot > self.slot {
-            self.slot = slot;
-            self.calls = 0;
+        if slot > self.slot.load(Relaxed) {
+            self.slot.store(slot, Relaxed);
+            self.calls.store(0, Relaxed);
         }
-        self.calls += 1;
+        let calls = self.calls.load(Relaxed) + 1;
+        self.calls.store(calls, Relaxed);
         // Knuth's generator: a fixed interval would miss calls of a client that cycles through keys.
-        self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        let one_in = |sample: u64| (self.random >> 33).is_multiple_of(sample).then_some(sample);
+        let previous = self.random.load(Relaxed);
+        let random = previous.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        self.random.store(random, Relaxed);
+        let one_in = |sample: u64| (random >> 33).is_multiple_of(sample).then_some(sample);
         // A call whose key counts is among those whose flow counts.
         const { assert!(KEYS_EXACT <= FLOWS_EXACT && KEY_SAMPLE.is_multiple_of(FLOW_SAMPLE)) };
         Some(Sample {
-            of_flow: match self.calls {
+            of_flow: match calls {
                 ..=FLOWS_EXACT => 1,
                 calls if calls <= FLOWS_DENSE => one_in(FLOW_SAMPLE)?,
                 _ => one_in(KEY_SAMPLE)?,
             },
-            of_key: match self.calls {
+            of_key: match calls {
                 ..=KEYS_EXACT => Some(1),
                 _ => one_in(KEY_SAMPLE),
             },
@@ -248,7 +255,7 @@ mod tests {
     #[test]
     fn sampled_calls_have_the_rates_of_all() {
         let mut traffic = Traffic::default();
-        let mut sampler = Sampler::default();
+        let sampler = Sampler::default();
         for number in 0..1_000_000_u64 {
             let client = Client::Name(if number % 8 == 0 { "rare" } else { "busy" });
             let now = Duration::from_micros(10 * number);
@@ -266,7 +273,7 @@ mod tests {
     #[test]
     fn a_noisy_client_is_first_among_very_many_and_leaves_with_the_window() {
         let mut traffic = Traffic::default();
-        let mut sampler = Sampler::default();
+        let sampler = Sampler::default();
         let noisy = Client::Address([10, 0, 255, 7].into());
         for number in 0..400_000_u64 {
             let now = Duration::from_millis(number);

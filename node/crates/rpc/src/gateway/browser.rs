@@ -12,14 +12,18 @@ use api::Code;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
 use super::websocket;
-use crate::limits::Limit;
+use crate::limits::{Limit, LimitCounts};
 use crate::status::Status;
 
 /// Only browsers send it. `Sec-Fetch-Mode` proves nothing: `fetch` of Node.js sends that too.
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// Fails for a request of a web page, unless its origin or `*` is in `allowed`.
-pub(super) fn check(headers: &HeaderMap, allowed: &[String]) -> Result<(), Status> {
+pub(super) fn check(
+    headers: &HeaderMap,
+    allowed: &[String],
+    limits: &LimitCounts,
+) -> Result<(), Status> {
     let origin = headers.get(header::ORIGIN);
     let is_page = match origin {
         Some(origin) => !is_websocket_library(headers, origin),
@@ -29,7 +33,7 @@ pub(super) fn check(headers: &HeaderMap, allowed: &[String]) -> Result<(), Statu
     if !is_page || allowed.iter().any(is_allowed) {
         return Ok(());
     }
-    Limit::WebPage.count();
+    limits.count(Limit::WebPage);
     let seen = match origin {
         Some(origin) => format!("Origin: {}", String::from_utf8_lossy(origin.as_bytes())),
         None => "Sec-Fetch-Site".to_owned(),
@@ -66,7 +70,7 @@ mod tests {
             headers.insert(name.parse::<HeaderName>().unwrap(), value.parse().unwrap());
         }
         let allowed: Vec<String> = allowed.iter().map(|&origin| origin.to_owned()).collect();
-        check(&headers, &allowed).is_ok()
+        check(&headers, &allowed, &LimitCounts::default()).is_ok()
     }
 
     #[test]

@@ -16,19 +16,21 @@ use tokio::time::Instant;
 use super::requests::Reader;
 use super::routes::Route;
 use super::to_json::{self, Json};
+use crate::call_metrics::CountedCall;
 use crate::call_observer::CallObserver;
 use crate::config::Config;
 use crate::connections::Activity;
 use crate::context::{ChangeOptions, Context};
 use crate::grpc::response::{self, PREFIX_BYTES};
+use crate::intake::{Intake, RequestStream};
 use crate::invoke::Front;
-use crate::memory::{self, Held};
+use crate::memory::{self, Held, Memory};
 use crate::metadata::Metadata;
 use crate::rules::Rules;
 use crate::status::Status;
 use crate::stream::{Outgoing, Responses};
-use crate::unread::{self, Recipient};
-use crate::{call_metrics, methods, spans};
+use crate::unread::Recipient;
+use crate::{methods, spans};
 
 /// The client of a call, and what its headers request.
 pub(super) struct Client {
@@ -61,15 +63,15 @@ pub(super) async fn run(
     let payload = if route.streams_requests {
         Bytes::new()
     } else {
-        match reader.only().await {
+        match reader.only(&context.shared.intake).await {
             Ok(payload) => payload,
             Err(status) => return Reply::Failed(status),
         }
     };
     let metadata = &client.metadata;
-    let config = &context.config;
+    let memory = &context.shared.memory;
     let began = std::time::Instant::now();
-    let mut observer = CallObserver::start(route.counters, metadata, client.remote, config, began);
+    let mut observer = CallObserver::start(context, route.method, metadata, client.remote, began);
     let span = observer.trace(metadata, client.local);
     let result = {
         let front = Gateway { metadata, reader, payload, logged: &observer.request };
@@ -79,7 +81,7 @@ pub(super) async fn run(
             observer.identify(context, &call);
             let service = route.service;
             let name = route.name;
-            match methods::dispatch(context.clone(), call, service, name, front).await?? {
+            match methods::dispatch(context, call, service, name, front).await?? {
                 Answer::Stream(mut responses, _) => {
                     responses.recipient.set_weak(&client.activity);
                     match responses.receiver.recv().await {
@@ -97,7 +99,7 @@ pub(super) async fn run(
         Ok(Answer::Unary(mut message, digest)) => {
             observer.end(Code::OK, Some(&message));
             if message.len() > memory::SMALL_BYTES_MAX {
-                message = unread::until_received(message, Recipient::from(&client.activity));
+                message = memory.unread.until_received(message, Recipient::from(&client.activity));
             }
             Reply::Message(Json::new(&route.response, message), digest)
         }
@@ -105,7 +107,8 @@ pub(super) async fn run(
             route,
             first,
             receiver: Some(responses.receiver),
-            call: observer.into_stream(),
+            call: observer.into_stream().map(CountedCall::into_owned),
+            memory: memory.clone(),
             client: client.activity.clone(),
             deadline,
         })),
@@ -136,7 +139,8 @@ pub(super) struct Lines {
     first: Option<Outgoing>,
     /// `None` after the end.
     receiver: Option<mpsc::Receiver<Outgoing>>,
-    call: Option<call_metrics::CountedCall>,
+    call: Option<CountedCall<'static>>,
+    memory: Arc<Memory>,
     client: Weak<Activity>,
     deadline: Option<Instant>,
 }
@@ -162,10 +166,10 @@ impl Lines {
             Ok(Some(Outgoing::Message(message))) => {
                 let message = without_prefix(message);
                 if let Some(call) = &self.call {
-                    call.method().send(message.len());
+                    call.send(message.len());
                 }
                 let json = Json::new(&self.route.response, message);
-                return Some(json.whole(r#"{"result":"#, "}\n", &self.client).await);
+                return Some(json.whole(r#"{"result":"#, "}\n", &self.client, &self.memory).await);
             }
             Ok(Some(Outgoing::End(Ok(())))) => {
                 self.end(Code::OK);
@@ -211,7 +215,7 @@ enum Answer {
 
 impl Front for Gateway<'_> {
     type Response = Result<Answer, Status>;
-    type Requests = Reader;
+    type Requests = RequestStream<Reader>;
 
     fn change_options(&self) -> Result<ChangeOptions, Status> {
         self.metadata.change_options()
@@ -221,22 +225,28 @@ impl Front for Gateway<'_> {
         self,
         rules: &Rules<Q>,
         config: &Config,
+        intake: &Intake,
     ) -> Result<Q, Status> {
-        let payload = self.reader.admit(self.payload)?;
-        (rules.check_encoded)(&payload, config)?;
+        let payload = self.reader.admit(self.payload, intake)?;
+        (rules.check_encoded)(&payload, config, &intake.limits)?;
         let request = Q::decode(payload.clone()).map_err(|_| {
-            (rules.explain_undecodable)(&payload).unwrap_or_else(Status::undecodable)
+            (rules.explain_undecodable)(&payload, &intake.limits)
+                .unwrap_or_else(Status::undecodable)
         })?;
         let _ = self.logged.set(payload);
         Ok(request)
     }
 
-    fn requests(self) -> Reader {
-        self.reader
+    fn requests(self, intake: &Arc<Intake>) -> Self::Requests {
+        RequestStream { reader: self.reader, intake: intake.clone() }
     }
 
-    async fn unary_response<R: Message + 'static>(message: R, is_write: bool) -> Self::Response {
-        let message = response::encode_response(message, is_write).await?;
+    async fn unary_response<R: Message + 'static>(
+        message: R,
+        is_write: bool,
+        memory: &Arc<Memory>,
+    ) -> Self::Response {
+        let message = response::encode_response(message, is_write, memory).await?;
         Ok(Answer::Unary(without_prefix(message), None))
     }
 

@@ -13,10 +13,10 @@ use prost::Message as _;
 use prost_reflect::{DeserializeOptions, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor};
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
-use tokio::sync::Semaphore;
 
 use super::spelling;
 use super::split::{Object, Rejected};
+use crate::intake::Intake;
 use crate::memory::Held;
 use crate::status::Status;
 
@@ -32,21 +32,19 @@ const ERROR_CHARS_MAX: usize = 300;
 
 const OPTIONS: DeserializeOptions = DeserializeOptions::new().deny_unknown_fields(false);
 
-/// Large requests that are converted at the same time; further ones wait. So they cannot take all cores.
-static CONVERTING: Semaphore = Semaphore::const_new(2);
-
 /// Converts a request without delaying other clients.
 pub(super) async fn convert(
     descriptor: &'static MessageDescriptor,
     object: Object,
+    intake: &Intake,
 ) -> Result<Bytes, Rejected> {
     let bytes = 2 * object.text.len() + object.values * VALUE_BYTES;
     if bytes <= INLINE_BYTES_MAX {
         return to_protobuf(descriptor, &object.text).map_err(Rejected::Invalid);
     }
-    let permit = CONVERTING.acquire().await;
+    let permit = intake.conversions.clone().acquire_owned().await;
     let mut held = Held::default();
-    held.grow_to(bytes)?;
+    held.grow_to(&intake.memory, bytes)?;
     let converted = tokio::task::spawn_blocking(move || {
         let _until_converted = (permit, held);
         to_protobuf(descriptor, &object.text)

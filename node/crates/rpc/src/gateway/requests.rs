@@ -13,6 +13,7 @@ use super::split::{self, Object, Rejected, Splitter};
 use crate::arrival::{self, REQUEST_ARRIVAL_MAX};
 use crate::body::RequestBody;
 use crate::config::Config;
+use crate::intake::{Intake, RequestStream};
 use crate::memory::{self, Held};
 use crate::status::Status;
 use crate::stream::Requests;
@@ -56,62 +57,62 @@ impl Reader {
 
     /// Reads the request of a method that has only one. As in etcd, an empty body is an empty message,
     /// and text after the first object is ignored.
-    pub(super) async fn only(&mut self) -> Result<Bytes, Status> {
+    pub(super) async fn only(&mut self, intake: &Intake) -> Result<Bytes, Status> {
         let object = {
             let reading = pin!(async {
-                let object = self.next_object().await?;
+                let object = self.next_object(intake).await?;
                 // hyper notices that a client disconnects only after the end of its body.
-                while matches!(self.source, Source::Body(_)) && self.receive().await? {}
+                while matches!(self.source, Source::Body(_)) && self.receive(intake).await? {}
                 Ok(object)
             });
-            arrival::in_time(reading, REQUEST_ARRIVAL_MAX).await?
+            arrival::in_time(intake, reading, REQUEST_ARRIVAL_MAX).await?
         };
         self.part = Bytes::new();
         match object {
-            Some(object) => Ok(from_json::convert(&self.route.request, object).await?),
+            Some(object) => Ok(from_json::convert(&self.route.request, object, intake).await?),
             None => Ok(Bytes::new()),
         }
     }
 
     /// Applies gRPC's size limit to a request, and counts it and its memory.
-    pub(super) fn admit(&self, payload: Bytes) -> Result<Bytes, Status> {
+    pub(super) fn admit(&self, payload: Bytes, intake: &Intake) -> Result<Bytes, Status> {
         if payload.len() > self.message_bytes_max {
             return Err(Status::too_large(payload.len(), self.message_bytes_max));
         }
-        self.route.counters.receive(payload.len());
+        intake.metrics.receive(self.route.method, payload.len());
         let mut held = Held::default();
         if payload.len() > memory::SMALL_BYTES_MAX {
-            held.grow_to(payload.len())?;
+            held.grow_to(&intake.memory, payload.len())?;
         }
         Ok(held.attach_to(payload))
     }
 
-    async fn next_payload(&mut self) -> Result<Option<Bytes>, Rejected> {
+    async fn next_payload(&mut self, intake: &Intake) -> Result<Option<Bytes>, Rejected> {
         // A stream may pause between its requests, but not within one.
         let object = loop {
-            if let Some(object) = self.splitter.take(&mut self.part)? {
+            if let Some(object) = self.splitter.take(&mut self.part, intake)? {
                 break Some(object);
             }
             if self.splitter.is_within_object() {
-                let rest = pin!(async { Ok(self.next_object().await) });
-                break arrival::in_time(rest, REQUEST_ARRIVAL_MAX).await??;
+                let rest = pin!(async { Ok(self.next_object(intake).await) });
+                break arrival::in_time(intake, rest, REQUEST_ARRIVAL_MAX).await??;
             }
-            if !self.receive().await? {
+            if !self.receive(intake).await? {
                 break None;
             }
         };
         match object {
-            Some(object) => from_json::convert(&self.route.request, object).await.map(Some),
+            Some(object) => from_json::convert(&self.route.request, object, intake).await.map(Some),
             None => Ok(None),
         }
     }
 
-    async fn next_object(&mut self) -> Result<Option<Object>, Rejected> {
+    async fn next_object(&mut self, intake: &Intake) -> Result<Option<Object>, Rejected> {
         loop {
-            if let Some(object) = self.splitter.take(&mut self.part)? {
+            if let Some(object) = self.splitter.take(&mut self.part, intake)? {
                 return Ok(Some(object));
             }
-            if self.receive().await? {
+            if self.receive(intake).await? {
                 continue;
             }
             return if self.splitter.is_within_object() {
@@ -124,7 +125,7 @@ impl Reader {
     }
 
     /// Replaces `part` with the next one. Returns false at the end.
-    async fn receive(&mut self) -> Result<bool, Status> {
+    async fn receive(&mut self, intake: &Intake) -> Result<bool, Status> {
         // Even when it is empty, it keeps the memory of the whole part.
         self.part = Bytes::new();
         // A websocket has waited already, and must not wait for itself.
@@ -142,31 +143,33 @@ impl Reader {
         };
         if !self.route.streams_requests {
             let left = self.bytes_left.checked_sub(part.len());
-            self.bytes_left = left.ok_or_else(|| split::too_large(self.json_bytes_max))?;
+            self.bytes_left =
+                left.ok_or_else(|| split::too_large(self.json_bytes_max, &intake.limits))?;
         }
         self.part = part;
         Ok(true)
     }
 }
 
-impl Requests for Reader {
+impl Requests for RequestStream<Reader> {
     async fn next<Q: Message + Default>(&mut self) -> Result<Option<Q>, Status> {
+        let Self { reader, intake } = self;
         // Requests that have arrived together must not delay other clients.
         tokio::task::consume_budget().await;
-        match self.next_payload().await {
+        match reader.next_payload(intake).await {
             Ok(Some(payload)) => {
-                self.has_read_one = true;
-                let request = Q::decode(self.admit(payload)?);
+                reader.has_read_one = true;
+                let request = Q::decode(reader.admit(payload, intake)?);
                 request.map(Some).map_err(|_| Status::undecodable_in_stream())
             }
             Ok(None) => Ok(None),
             // As in etcd, the watches of the stream continue: clients send text to keep it open.
-            Err(Rejected::Invalid(status)) if self.has_read_one => {
+            Err(Rejected::Invalid(status)) if reader.has_read_one => {
                 tracing::debug!(error = status.message, "ignoring the rest of a stream's requests");
-                self.splitter = Splitter::default();
+                reader.splitter = Splitter::default();
                 // A watch outlasts its requests, and hyper reports only to the reader of an open body
                 // that the client has disconnected.
-                while self.route.name == "Watch" && self.receive().await? {}
+                while reader.route.name == "Watch" && reader.receive(intake).await? {}
                 Ok(None)
             }
             Err(rejected) => Err(rejected.into()),

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use api::Code;
 use prost_reflect::{DescriptorPool, MessageDescriptor};
 
-use crate::call_metrics::Counters;
+use crate::method::Method;
 use crate::methods;
 use crate::status::Status;
 
@@ -21,7 +21,7 @@ static ROUTES: LazyLock<BTreeMap<&str, Route>> = LazyLock::new(|| {
         let route = Route {
             service,
             name,
-            counters: methods::counters(service, name).expect("it is in the table"),
+            method: methods::find(service, name).expect("it is in the table"),
             request: method.input(),
             response: method.output(),
             streams_requests: method.is_client_streaming(),
@@ -36,7 +36,7 @@ static ROUTES: LazyLock<BTreeMap<&str, Route>> = LazyLock::new(|| {
 pub(crate) struct Route {
     pub service: &'static str,
     pub name: &'static str,
-    pub counters: &'static Counters,
+    pub method: &'static Method,
     pub request: MessageDescriptor,
     pub response: MessageDescriptor,
     pub streams_requests: bool,

@@ -6,7 +6,8 @@ use api::Code;
 use bytes::{Buf as _, Bytes};
 
 use crate::config::Config;
-use crate::limits::Limit;
+use crate::intake::Intake;
+use crate::limits::{Limit, LimitCounts};
 use crate::memory::{self, Held};
 use crate::status::Status;
 
@@ -77,8 +78,8 @@ pub(super) fn json_values_max(config: &Config) -> usize {
 }
 
 /// Counts a request of more than `max` bytes, and returns its error.
-pub(super) fn too_large(max: usize) -> Status {
-    Limit::JsonSize.count();
+pub(super) fn too_large(max: usize, limits: &LimitCounts) -> Status {
+    limits.count(Limit::JsonSize);
     let text = format!(
         "quorate: the request has more than {max} bytes of JSON: send a smaller one, or raise --max-request-bytes"
     );
@@ -101,7 +102,11 @@ impl Splitter {
     }
 
     /// Takes bytes from `part` up to the end of the next object, or all if none ends in it.
-    pub(crate) fn take(&mut self, part: &mut Bytes) -> Result<Option<Object>, Rejected> {
+    pub(crate) fn take(
+        &mut self,
+        part: &mut Bytes,
+        intake: &Intake,
+    ) -> Result<Option<Object>, Rejected> {
         if !self.is_within_object() {
             let is_space = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
             part.advance(part.iter().take_while(is_space).count());
@@ -111,13 +116,13 @@ impl Splitter {
                 Some(other) => return Err(no_object(*other)),
             }
         }
-        let length = self.scan(part)?;
+        let length = self.scan(part, &intake.limits)?;
         if self.buffer.len() + length > self.bytes_max {
-            return Err(too_large(self.bytes_max).into());
+            return Err(too_large(self.bytes_max, &intake.limits).into());
         }
         let mut text = part.split_to(length);
         if self.buffer.len() + length > memory::SMALL_BYTES_MAX {
-            self.held.grow_to(self.buffer.len() + length)?;
+            self.held.grow_to(&intake.memory, self.buffer.len() + length)?;
         }
         if self.is_within_object() {
             self.buffer.extend_from_slice(&text);
@@ -135,7 +140,7 @@ impl Splitter {
     }
 
     /// The number of bytes that belong to the current object.
-    fn scan(&mut self, part: &[u8]) -> Result<usize, Status> {
+    fn scan(&mut self, part: &[u8], limits: &LimitCounts) -> Result<usize, Status> {
         let mut rest = part.iter();
         loop {
             if self.after_backslash && rest.next().is_some() {
@@ -150,13 +155,13 @@ impl Splitter {
                 None => return Ok(part.len()),
                 Some(b'"') => self.in_string = !self.in_string,
                 Some(b'\\') => self.after_backslash = self.in_string,
-                Some(b',') => self.count_value()?,
+                Some(b',') => self.count_value(limits)?,
                 Some(b'{' | b'[') => {
                     self.depth += 1;
                     if self.depth > JSON_DEPTH_MAX {
-                        return Err(too_deep());
+                        return Err(too_deep(limits));
                     }
-                    self.count_value()?;
+                    self.count_value(limits)?;
                 }
                 Some(b'}' | b']') => {
                     self.depth -= 1;
@@ -169,12 +174,12 @@ impl Splitter {
         }
     }
 
-    fn count_value(&mut self) -> Result<(), Status> {
+    fn count_value(&mut self, limits: &LimitCounts) -> Result<(), Status> {
         self.values += 1;
         if self.values <= self.values_max {
             return Ok(());
         }
-        Limit::JsonValues.count();
+        limits.count(Limit::JsonValues);
         let text = format!(
             "quorate: the request has more than {} JSON values: split it, or raise --max-txn-ops",
             self.values_max
@@ -183,8 +188,8 @@ impl Splitter {
     }
 }
 
-fn too_deep() -> Status {
-    Limit::JsonDepth.count();
+fn too_deep(limits: &LimitCounts) -> Status {
+    limits.count(Limit::JsonDepth);
     let text = format!(
         "quorate: the request has more than {JSON_DEPTH_MAX} levels of JSON objects and arrays: nest fewer transactions"
     );
@@ -204,11 +209,12 @@ mod tests {
     use super::*;
 
     fn split(text: &str, part_bytes: usize) -> Result<Vec<Bytes>, Status> {
+        let intake = Intake::for_test();
         let mut splitter = Splitter::new(1000, 200);
         let mut objects = Vec::new();
         for part in text.as_bytes().chunks(part_bytes) {
             let mut part = Bytes::copy_from_slice(part);
-            while let Some(object) = splitter.take(&mut part)? {
+            while let Some(object) = splitter.take(&mut part, &intake)? {
                 objects.push(object.text);
             }
         }

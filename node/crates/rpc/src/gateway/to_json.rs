@@ -5,16 +5,16 @@
 //! the brackets and commas between the results.
 
 use std::error::Error;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use bytes::{Buf as _, Bytes};
 use prost::encoding::{self, DecodeContext};
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, SerializeOptions};
 
 use crate::connections::Activity;
-use crate::memory::{self, Held};
+use crate::memory::{self, Held, Memory};
 use crate::status::Status;
-use crate::unread::{self, Recipient};
+use crate::unread::Recipient;
 
 /// Protobuf that is converted at once, unless a single value is larger. With the smallest keys this
 /// takes about a millisecond.
@@ -49,10 +49,10 @@ impl Json {
     }
 
     /// The next part of the text, which counts as an unread response of `client`.
-    pub(super) fn next_piece(&mut self, client: &Weak<Activity>) -> Bytes {
+    pub(super) fn next_piece(&mut self, client: &Weak<Activity>, memory: &Arc<Memory>) -> Bytes {
         let mut text = Vec::with_capacity(capacity(self.rest_bytes().min(PIECE_BYTES)));
         self.write_piece(&mut text);
-        until_received(text, client)
+        until_received(text, client, memory)
     }
 
     /// The whole text between `before` and `after`, which counts as an unread response of `client`. It
@@ -62,6 +62,7 @@ impl Json {
         before: &str,
         after: &str,
         client: &Weak<Activity>,
+        memory: &Arc<Memory>,
     ) -> Bytes {
         let mut text = Vec::with_capacity(capacity(self.rest_bytes()));
         text.extend_from_slice(before.as_bytes());
@@ -69,9 +70,9 @@ impl Json {
             self.write_piece(&mut text);
             if self.is_complete() {
                 text.extend_from_slice(after.as_bytes());
-                return until_received(text, client);
+                return until_received(text, client, memory);
             }
-            let _held = Held::without_limit(text.len());
+            let _held = Held::without_limit(memory, text.len());
             tokio::task::yield_now().await;
         }
     }
@@ -189,12 +190,12 @@ fn capacity(protobuf_bytes: usize) -> usize {
     protobuf_bytes / 2 * 3 + 256
 }
 
-fn until_received(text: Vec<u8>, client: &Weak<Activity>) -> Bytes {
+fn until_received(text: Vec<u8>, client: &Weak<Activity>, memory: &Arc<Memory>) -> Bytes {
     if text.len() <= memory::SMALL_BYTES_MAX {
         return text.into();
     }
-    let text = Held::without_limit(text.len()).attach_to(text.into());
-    unread::until_received(text, Recipient::from(client))
+    let text = Held::without_limit(memory, text.len()).attach_to(text.into());
+    memory.unread.until_received(text, Recipient::from(client))
 }
 
 /// An error as `google.rpc.Status`.

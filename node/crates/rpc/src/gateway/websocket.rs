@@ -39,10 +39,11 @@ use crate::connections::{Activity, Connection};
 use crate::context::Context;
 use crate::delivery::Delivery;
 use crate::http::response::error;
-use crate::memory::Held;
+use crate::intake::Intake;
+use crate::memory::{Held, Memory};
 use crate::metadata::Metadata;
 use crate::status::Status;
-use crate::unread::{self, Recipient};
+use crate::unread::Recipient;
 
 /// RFC 6455, section 1.3
 const ACCEPT_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -98,7 +99,7 @@ pub(super) fn accept(
         remote: connection.remote,
         local: connection.local,
         activity: connection.activity.clone(),
-        metadata: Metadata::of(&metadata),
+        metadata: Metadata::of(&metadata, &context.shared.call_metrics.versions),
         timeout: None,
     };
     let session = serve(context.clone(), client, route, upgrade);
@@ -156,7 +157,7 @@ async fn serve(
         return;
     };
     let _in_use = client.activity.upgrade().as_deref().map(Activity::stream);
-    let is_finite = route.is_some_and(|route| !route.counters.is_endless());
+    let is_finite = route.is_some_and(|route| !route.method.is_endless());
     let connection = client.activity.upgrade().filter(|_| is_finite);
     let _delivery = connection.map(Delivery::on);
     let (mut input, output) = tokio::io::split(TokioIo::new(socket));
@@ -164,7 +165,15 @@ async fn serve(
     let (queue, messages) = mpsc::channel(1);
     let receiving = async {
         let bytes_max = split::json_bytes_max(&context.config);
-        let received = receive(&mut input, &output, &queue, bytes_max, &client.activity).await;
+        let received = receive(
+            &mut input,
+            &output,
+            &queue,
+            bytes_max,
+            &client.activity,
+            &context.shared.intake,
+        )
+        .await;
         if let Err(status) = received {
             // The call ends with this error, unless its client reads nothing.
             let reported = async {
@@ -219,7 +228,7 @@ async fn respond(
             }
         }
         Reply::Message(json, _) => {
-            let text = json.whole("", "", &client.activity).await;
+            let text = json.whole("", "", &client.activity, &context.shared.memory).await;
             send_line(output, &text).await?;
         }
         Reply::Failed(status) => send_line(output, to_json::error(&status).as_bytes()).await?,
@@ -235,10 +244,17 @@ async fn receive(
     queue: &mpsc::Sender<Result<Bytes, Status>>,
     bytes_max: usize,
     client: &Weak<Activity>,
+    intake: &Intake,
 ) -> Result<(), Status> {
     let unfinished = AtomicUsize::new(0);
-    let metered =
-        Metered { input, unfinished: &unfinished, held: Held::default(), client, closable: None };
+    let metered = Metered {
+        input,
+        unfinished: &unfinished,
+        memory: &intake.memory,
+        held: Held::default(),
+        client,
+        closable: None,
+    };
     let config = WebSocketConfig::default()
         .read_buffer_size(READ_BYTES)
         .write_buffer_size(0)
@@ -255,11 +271,13 @@ async fn receive(
         });
         let message = match begun.await {
             Some(message) => message?,
-            None => arrival::in_time(next, REQUEST_ARRIVAL_MAX).await?,
+            None => arrival::in_time(intake, next, REQUEST_ARRIVAL_MAX).await?,
         };
         let message = match message {
             Some(Ok(message)) => message,
-            Some(Err(Error::Capacity(_))) => return Err(split::too_large(bytes_max)),
+            Some(Err(Error::Capacity(_))) => {
+                return Err(split::too_large(bytes_max, &intake.limits));
+            }
             Some(Err(Error::Io(error))) if error.kind() == io::ErrorKind::OutOfMemory => {
                 return Err(Status::new(Code::ResourceExhausted, error.to_string()));
             }
@@ -317,6 +335,7 @@ struct Metered<'a> {
     input: &'a mut Input,
     /// Bytes that were read since the end of the last message.
     unfinished: &'a AtomicUsize,
+    memory: &'a Arc<Memory>,
     held: Held,
     client: &'a Weak<Activity>,
     /// Like an unread response, this lets the connection be closed when others need its memory.
@@ -339,10 +358,11 @@ impl AsyncRead for Metered<'_> {
         let read = buffer.filled().len() - before;
         let unfinished = self.unfinished.fetch_add(read, Ordering::Relaxed) + read;
         if unfinished > UNCOUNTED_BYTES_MAX {
-            let grown = self.held.grow_to(unfinished);
+            let memory = self.memory;
+            let grown = self.held.grow_to(memory, unfinished);
             grown.map_err(|status| io::Error::new(io::ErrorKind::OutOfMemory, status.message))?;
             let client = Recipient::from(self.client);
-            self.closable.get_or_insert_with(|| unread::until_received(Bytes::new(), client));
+            self.closable.get_or_insert_with(|| memory.unread.until_received(Bytes::new(), client));
         }
         Poll::Ready(Ok(()))
     }

@@ -7,8 +7,9 @@ use http::StatusCode;
 use http2::Block;
 
 use super::response::{self, CONTENT_TYPE};
-use crate::call_metrics::Counters;
+use crate::call_metrics::ClientVersions;
 use crate::metadata::Metadata;
+use crate::method::Method;
 use crate::methods;
 use crate::status::Status;
 
@@ -30,15 +31,15 @@ pub(crate) struct Head {
 
 /// `:path`
 pub(super) enum Path {
-    Known(&'static Counters),
+    Known(&'static Method),
     Unknown(Box<str>),
 }
 
 impl Path {
-    /// The counters of a known method.
-    pub(super) fn counters(&self) -> Option<&'static Counters> {
+    /// The method, if it is known.
+    pub(super) fn method(&self) -> Option<&'static Method> {
         match self {
-            Self::Known(counters) => Some(counters),
+            Self::Known(method) => Some(method),
             Self::Unknown(_) => None,
         }
     }
@@ -70,7 +71,7 @@ impl Refusal {
 impl Head {
     /// Whether it is a unary call of the KV service, which needs the least memory.
     pub(crate) fn is_simple(&self) -> bool {
-        let method = self.path.counters();
+        let method = self.path.method();
         method.is_some_and(|method| method.is_unary() && method.service == "etcdserverpb.KV")
     }
 
@@ -82,6 +83,7 @@ impl Head {
         fields: impl Iterator<Item = (&'a [u8], &'a [u8])>,
         is_grpc_go: bool,
         now: Instant,
+        versions: &ClientVersions,
     ) -> Result<Self, Refusal> {
         let [mut method, mut path, mut encoding, mut bad_type]: [&[u8]; 4] = Default::default();
         let mut authorities = 0;
@@ -111,7 +113,7 @@ impl Head {
                 _ if name.ends_with(b"-bin") => {
                     invalid = check_binary(name, value).err().or(invalid)
                 }
-                _ => metadata.add(name, value),
+                _ => metadata.add(name, value, versions),
             }
         }
         let is_grpc = subtype.is_some();

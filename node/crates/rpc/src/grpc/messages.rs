@@ -11,10 +11,11 @@ use super::gunzip::gunzip;
 use super::headers::Encoding;
 use super::response::PREFIX_BYTES;
 use crate::arrival::{self, REQUEST_ARRIVAL_MAX};
-use crate::call_metrics::Counters;
 use crate::config::Config;
+use crate::intake::{Intake, RequestStream};
 use crate::link::Inbound;
 use crate::memory::{self, Held};
+use crate::method::Method;
 use crate::status::Status;
 use crate::stream::Requests;
 
@@ -29,16 +30,16 @@ pub(crate) struct Messages {
     message_bytes_max: usize,
     /// The memory of `buffer`.
     held: Held,
-    stats: Option<&'static Counters>,
+    method: Option<&'static Method>,
 }
 
 impl Messages {
-    /// `stats` counts the messages.
+    /// The messages count for `method`, if that is known.
     pub(super) fn new(
         body: Inbound,
         encoding: &Encoding,
         config: &Config,
-        stats: Option<&'static Counters>,
+        method: Option<&'static Method>,
     ) -> Result<Self, Status> {
         if let Encoding::Unknown(name) = encoding {
             let text = format!("grpc: Decompressor is not installed for grpc-encoding {name:?}");
@@ -50,54 +51,55 @@ impl Messages {
             gzip: *encoding == Encoding::Gzip,
             message_bytes_max: config.message_bytes_max(),
             held: Held::default(),
-            stats,
+            method,
         })
     }
 
     /// Reads the request of a method that has only one. As in grpc-go, a unary call begins after its
     /// first message and ignores further ones, while a stream of responses needs the end of the
     /// request. The message stays encoded meanwhile, because only these bytes are counted.
-    pub(super) async fn only(&mut self) -> Result<Bytes, Status> {
+    pub(super) async fn only(&mut self, intake: &Intake) -> Result<Bytes, Status> {
         let reading = std::pin::pin!(async {
-            let payload = self.next_payload().await?;
+            let payload = self.next_payload(intake).await?;
             if self.is_unary() {
                 return payload.ok_or_else(|| Status::new(Code::Unknown, "EOF"));
             }
             let payload = payload.ok_or_else(|| wrong_count("no request message from"))?;
-            match self.next_payload().await? {
+            match self.next_payload(intake).await? {
                 None => Ok(payload),
                 Some(_) => Err(wrong_count("multiple request messages for")),
             }
         });
-        arrival::in_time(reading, REQUEST_ARRIVAL_MAX).await
+        arrival::in_time(intake, reading, REQUEST_ARRIVAL_MAX).await
     }
 
     fn is_unary(&self) -> bool {
-        self.stats.is_none_or(Counters::is_unary)
+        self.method.is_none_or(Method::is_unary)
     }
 
     /// A stream may pause between its messages, but not within one that holds memory.
-    async fn next_in_time(&mut self) -> Result<Option<Bytes>, Status> {
+    async fn next_in_time(&mut self, intake: &Intake) -> Result<Option<Bytes>, Status> {
         while self.held.bytes() == 0 {
-            if let ControlFlow::Break(payload) = self.step().await? {
+            if let ControlFlow::Break(payload) = self.step(intake).await? {
                 return Ok(payload);
             }
         }
-        arrival::in_time(std::pin::pin!(self.next_payload()), REQUEST_ARRIVAL_MAX).await
+        arrival::in_time(intake, std::pin::pin!(self.next_payload(intake)), REQUEST_ARRIVAL_MAX)
+            .await
     }
 
-    async fn next_payload(&mut self) -> Result<Option<Bytes>, Status> {
+    async fn next_payload(&mut self, intake: &Intake) -> Result<Option<Bytes>, Status> {
         loop {
-            if let ControlFlow::Break(payload) = self.step().await? {
+            if let ControlFlow::Break(payload) = self.step(intake).await? {
                 return Ok(payload);
             }
         }
     }
 
     /// Receives one part, unless a message is complete. Breaks with that message, or at the end.
-    async fn step(&mut self) -> Result<ControlFlow<Option<Bytes>>, Status> {
+    async fn step(&mut self, intake: &Intake) -> Result<ControlFlow<Option<Bytes>>, Status> {
         let was_counted = self.held.bytes() > 0;
-        if let Some(payload) = self.take_buffered()? {
+        if let Some(payload) = self.take_buffered(intake)? {
             return Ok(ControlFlow::Break(Some(payload)));
         }
         // The time limit begins before the next wait.
@@ -113,12 +115,12 @@ impl Messages {
             Some(mut data) if self.buffer.is_empty() && self.is_whole(&data)? => {
                 let compressed = data[0];
                 data.advance(PREFIX_BYTES);
-                Ok(ControlFlow::Break(Some(self.payload(compressed, data)?)))
+                Ok(ControlFlow::Break(Some(self.payload(intake, compressed, data)?)))
             }
             Some(data) => {
                 self.buffer.extend_from_slice(&data);
                 if self.buffer.len() > memory::SMALL_BYTES_MAX {
-                    self.held.grow_to(self.buffer.len())?;
+                    self.held.grow_to(&intake.memory, self.buffer.len())?;
                 }
                 Ok(ControlFlow::Continue(()))
             }
@@ -137,7 +139,7 @@ impl Messages {
         }
     }
 
-    fn take_buffered(&mut self) -> Result<Option<Bytes>, Status> {
+    fn take_buffered(&mut self, intake: &Intake) -> Result<Option<Bytes>, Status> {
         if self.buffer.len() < PREFIX_BYTES {
             return Ok(None);
         }
@@ -148,8 +150,8 @@ impl Messages {
             let step = self.buffer.len().max(RECEIVE_STEP_BYTES);
             self.buffer.reserve(missing.min(step));
             // The client may then send all at once, so the request cannot wait for memory later.
-            if missing > RECEIVE_STEP_BYTES && !memory::Level::Scarce.is_reached() {
-                self.held.grow_to(PREFIX_BYTES + length)?;
+            if missing > RECEIVE_STEP_BYTES && !intake.memory.has_reached(memory::Level::Scarce) {
+                self.held.grow_to(&intake.memory, PREFIX_BYTES + length)?;
                 self.body.expect(missing);
             }
             return Ok(None);
@@ -164,7 +166,7 @@ impl Messages {
         }
         let payload = if is_small { Bytes::copy_from_slice(&payload) } else { payload };
         self.held = Held::default();
-        self.payload(compressed, payload).map(Some)
+        self.payload(intake, compressed, payload).map(Some)
     }
 
     fn checked_length(&self, mut prefix: &[u8]) -> Result<usize, Status> {
@@ -176,7 +178,7 @@ impl Messages {
         Ok(length)
     }
 
-    fn payload(&self, compressed: u8, payload: Bytes) -> Result<Bytes, Status> {
+    fn payload(&self, intake: &Intake, compressed: u8, payload: Bytes) -> Result<Bytes, Status> {
         let payload = match (compressed, self.gzip) {
             (0, _) => payload,
             (1, true) => gunzip(&payload, self.message_bytes_max)?,
@@ -193,15 +195,15 @@ impl Messages {
                 ));
             }
         };
-        if let Some(stats) = self.stats {
-            stats.receive(payload.len());
+        if let Some(method) = self.method {
+            intake.metrics.receive(method, payload.len());
         }
         if payload.len() <= memory::SMALL_BYTES_MAX {
             return Ok(payload);
         }
         // The request takes memory until its handler has ended.
         let mut held = Held::default();
-        held.grow_to(payload.len())?;
+        held.grow_to(&intake.memory, payload.len())?;
         Ok(held.attach_to(payload))
     }
 
@@ -209,8 +211,8 @@ impl Messages {
     pub(super) fn decode<M: Message + Default>(&self, payload: Bytes) -> Result<M, Status> {
         M::decode(payload).map_err(|error| {
             tracing::debug!(%error, "a request could not be decoded");
-            match self.stats {
-                Some(stats) if !stats.is_unary() => Status::undecodable_in_stream(),
+            match self.method {
+                Some(method) if !method.is_unary() => Status::undecodable_in_stream(),
                 _ => Status::undecodable(),
             }
         })
@@ -223,12 +225,12 @@ fn wrong_count(received: &str) -> Status {
     Status::new(Code::Internal, text)
 }
 
-impl Requests for Messages {
+impl Requests for RequestStream<Messages> {
     async fn next<Q: Message + Default>(&mut self) -> Result<Option<Q>, Status> {
         // Requests that have arrived together must not delay other clients.
         tokio::task::consume_budget().await;
-        match self.next_in_time().await? {
-            Some(payload) => self.decode(payload).map(Some),
+        match self.reader.next_in_time(&self.intake).await? {
+            Some(payload) => self.reader.decode(payload).map(Some),
             None => Ok(None),
         }
     }

@@ -1,7 +1,7 @@
 //! The parts of a gRPC response: headers, length-prefixed messages, gzip, and the status.
 
 use std::borrow::Cow;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use api::Code;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use prost::Message;
 use server::reconfig_check::digest::Digest;
 use tokio::task::spawn_blocking;
 
-use crate::memory::{self, Held};
+use crate::memory::{self, Held, Memory};
 use crate::metadata;
 use crate::status::Status;
 
@@ -123,13 +123,14 @@ pub(crate) fn encode<R: Message>(message: &R, length: usize, held: Held) -> Byte
 pub(crate) async fn encode_response(
     message: impl Message + 'static,
     is_write: bool,
+    memory: &Arc<Memory>,
 ) -> Result<Bytes, Status> {
     let length = message.encoded_len();
     if length <= memory::SMALL_BYTES_MAX {
         return Ok(encode(&message, length, Held::default()));
     }
     let failed = |status: Status| if is_write { status.after_write() } else { status };
-    let held = Held::response(length).map_err(failed)?;
+    let held = Held::response(memory, length).map_err(failed)?;
     if length <= ENCODE_INLINE_BYTES_MAX {
         return Ok(encode(&message, length, held));
     }
@@ -139,17 +140,18 @@ pub(crate) async fn encode_response(
 }
 
 /// Compresses a message with gzip.
-pub(super) async fn compress(message: Bytes) -> Bytes {
+pub(super) async fn compress(message: Bytes, memory: &Arc<Memory>) -> Bytes {
     if message.len() <= COMPRESS_INLINE_BYTES_MAX {
-        return compressed(&message);
+        return compressed(&message, memory);
     }
     let copy = message.clone();
+    let memory = memory.clone();
     // This fails only while the runtime stops. The prefix states whether a message is compressed.
-    spawn_blocking(move || compressed(&copy)).await.unwrap_or(message)
+    spawn_blocking(move || compressed(&copy, &memory)).await.unwrap_or(message)
 }
 
 /// The message compressed with gzip; an empty message is not compressed, as in grpc-go.
-fn compressed(message: &Bytes) -> Bytes {
+fn compressed(message: &Bytes, memory: &Arc<Memory>) -> Bytes {
     use std::io::Write as _;
     if message.len() <= PREFIX_BYTES {
         return message.clone();
@@ -164,7 +166,7 @@ fn compressed(message: &Bytes) -> Bytes {
     let length = out.len() - PREFIX_BYTES;
     out[..PREFIX_BYTES].copy_from_slice(&prefix(true, length));
     // The message itself was admitted, and is dropped now.
-    Held::without_limit(out.len()).attach_to(out.into())
+    Held::without_limit(memory, out.len()).attach_to(out.into())
 }
 
 #[cfg(test)]

@@ -1,9 +1,13 @@
 //! Sends the messages of a streaming response: those that its handler queues, and those that another
 //! thread passes to its [`Outlet`].
 
+use std::sync::Arc;
+
 use super::response::{self, PREFIX_BYTES};
-use crate::call_metrics::Counters;
+use crate::call_metrics::CallMetrics;
 use crate::link::Outbound;
+use crate::memory::Memory;
+use crate::method::Method;
 use crate::status::Status;
 use crate::stream::{Outgoing, Outlet, Responses};
 
@@ -13,12 +17,16 @@ pub(super) async fn send(
     to: &Outbound,
     mut responses: Responses,
     first: Option<Outgoing>,
-    counters: Option<&'static Counters>,
+    method: Option<&'static Method>,
     gzip: bool,
+    metrics: &Arc<CallMetrics>,
+    memory: &Arc<Memory>,
 ) -> Result<(), Status> {
-    if let (Some(counters), false) = (counters, gzip) {
+    if let Some(method) = method
+        && !gzip
+    {
         let to = to.clone();
-        let _ = responses.outlet.set(Box::new(Direct { to, counters }));
+        let _ = responses.outlet.set(Box::new(Direct { to, method, metrics: metrics.clone() }));
     }
     let mut next = first;
     loop {
@@ -28,11 +36,11 @@ pub(super) async fn send(
             // The handler ended without a status: the member is stopping.
             None => return Err(api::Error::Stopped.into()),
         };
-        if let Some(counters) = counters {
-            counters.send(data.len() - PREFIX_BYTES);
+        if let Some(method) = method {
+            metrics.send(method, data.len() - PREFIX_BYTES);
         }
         if gzip {
-            data = response::compress(data).await;
+            data = response::compress(data, memory).await;
         }
         to.data(data, false);
         to.drained().await;
@@ -44,7 +52,8 @@ pub(super) async fn send(
 /// connection drops a queued one only when it is in the output.
 struct Direct {
     to: Outbound,
-    counters: &'static Counters,
+    method: &'static Method,
+    metrics: Arc<CallMetrics>,
 }
 
 impl Outlet for Direct {
@@ -55,7 +64,7 @@ impl Outlet for Direct {
             parts.iter().for_each(|part| output.extend_from_slice(part));
         });
         if is_sent {
-            self.counters.send(length);
+            self.metrics.send(self.method, length);
         }
         is_sent
     }

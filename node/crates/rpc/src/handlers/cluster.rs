@@ -10,7 +10,7 @@ use server::reconfig_check::digest::Digest;
 use crate::admission;
 use crate::config::Config;
 use crate::context::{ChangeOptions, Context};
-use crate::limits::Limit;
+use crate::limits::{Limit, LimitCounts};
 use crate::status::Status;
 
 /// Peer URLs in one request. Real members have one or two.
@@ -139,10 +139,14 @@ fn to_proto(members: &[Member]) -> Vec<pb::Member> {
 }
 
 /// Rejects a request with too many peer URLs before it is decoded.
-pub(crate) fn check_encoded_urls(request: &bytes::Bytes, _: &Config) -> Result<(), Status> {
+pub(crate) fn check_encoded_urls(
+    request: &bytes::Bytes,
+    _: &Config,
+    limits: &LimitCounts,
+) -> Result<(), Status> {
     // The request has one other field.
     if api::nesting::fields_exceed(request, PEER_URLS_MAX + 1) {
-        Limit::PeerUrls.count();
+        limits.count(Limit::PeerUrls);
         let reason = format!(
             "the request has more than {PEER_URLS_MAX} peer URLs; list only those of one member"
         );

@@ -139,8 +139,8 @@ pub(crate) async fn observe(
     request: LeaderRequest,
     encode: Encode<LeaderResponse>,
 ) -> Result<Responses, Status> {
-    let memory = LockMemory::for_call(request.name.len(), || true)?;
-    let (sender, responses) = Sender::new(LEADERS_WAITING, encode);
+    let memory = LockMemory::for_call(&context.shared.memory.locks, request.name.len(), || true)?;
+    let (sender, responses) = Sender::new(&context.shared.memory, LEADERS_WAITING, encode);
     // A copy, so that the stream does not keep its request.
     let prefix = Prefix::of(&request.name);
     tokio::spawn(async move {

@@ -19,8 +19,8 @@ use self::slow_read::TimedRange;
 pub(crate) use self::stream::range_stream;
 use crate::config::Config;
 use crate::context::Context;
-use crate::limits::Limit;
-use crate::memory::{self, Held, ReadMeter};
+use crate::limits::{Limit, LimitCounts};
+use crate::memory::{self, Held, Line, Memory, ReadMeter};
 use crate::status::Status;
 
 /// Reads with a larger result run on another thread, so that other clients and health checks do not
@@ -122,11 +122,12 @@ async fn read_permitted(
     may_list: bool,
 ) -> Result<Result<Ranged, mvcc::Error>, api::Error> {
     let state = context.member.state.get();
-    match short_read(&state.mvcc, request) {
+    let memory = &context.shared.memory;
+    match short_read(memory, &state.mvcc, request) {
         Err(mvcc::Error::TooLarge) => {
             let mvcc = state.mvcc.clone();
             let request = request.clone();
-            on_another_thread(move |meter| {
+            on_another_thread(memory, move |meter| {
                 if may_list {
                     return Ranged::list(&mvcc, &request, meter);
                 }
@@ -139,11 +140,15 @@ async fn read_permitted(
     }
 }
 
-fn short_read(mvcc: &Mvcc, request: &pb::RangeRequest) -> Result<pb::RangeResponse, mvcc::Error> {
-    if request.range_end.is_empty() && memory::READS.has_room() {
+fn short_read(
+    memory: &Memory,
+    mvcc: &Mvcc,
+    request: &pb::RangeRequest,
+) -> Result<pb::RangeResponse, mvcc::Error> {
+    if request.range_end.is_empty() && memory.has_room(Line::Reads) {
         return mvcc::range_request(mvcc, request);
     }
-    let meter = &ReadMeter::short(READ_INLINE_BYTES_MAX);
+    let meter = &ReadMeter::short(memory, READ_INLINE_BYTES_MAX);
     mvcc::range_request(&MeteredView { view: mvcc, meter }, request)
 }
 
@@ -151,14 +156,15 @@ fn short_read(mvcc: &Mvcc, request: &pb::RangeRequest) -> Result<pb::RangeRespon
 ///
 /// While clients hold much memory, reads wait without a result, and then run one at a time.
 async fn on_another_thread<T: Send + 'static>(
+    memory: &Arc<Memory>,
     read: impl Fn(&ReadMeter) -> Result<T, mvcc::Error> + Send + Sync + 'static,
 ) -> Result<Result<T, mvcc::Error>, api::Error> {
     let read = Arc::new(read);
     let caller = Arc::new(());
-    let mut has_turn = !memory::READS.has_room();
+    let mut has_turn = !memory.has_room(Line::Reads);
     loop {
-        let _turn = if has_turn { Some(Box::pin(memory::READS.wait()).await) } else { None };
-        let meter = ReadMeter::long(Arc::downgrade(&caller), has_turn);
+        let _turn = if has_turn { Some(Box::pin(memory.wait(Line::Reads)).await) } else { None };
+        let meter = ReadMeter::long(memory, Arc::downgrade(&caller), has_turn);
         let read = read.clone();
         // The meter returns too, so that the result counts until the caller encodes it.
         let done = spawn_blocking(move || (read(&meter), meter)).await;
@@ -225,7 +231,7 @@ pub(crate) async fn delete_range(
         .member
         .propose_as(&context.raft_client, &credentials, raft)
         .await
-        .map_err(write_failure)?
+        .map_err(|error| write_failure(error, &context.shared.limits))?
     {
         apply::Response::DeleteRange(mut response) => {
             context.fill(&mut response.header);
@@ -241,7 +247,7 @@ pub(crate) async fn txn(
     credentials: Credentials,
     mut request: pb::TxnRequest,
 ) -> Result<pb::TxnResponse, Status> {
-    let _held = hold_operations(&request)?;
+    let _held = hold_operations(&context.shared.memory, &request)?;
     let valid = check::check_txn_request(&request, context.config.max_txn_ops);
     let cost = apply::quota::txn_cost(&request);
     let is_accepted = || {
@@ -249,7 +255,7 @@ pub(crate) async fn txn(
         valid.is_ok() && context.member.is_permitted(&credentials, permits)
     };
     context.member.check_quota(&context.raft_client, cost, is_accepted).await?;
-    valid.map_err(invalid_txn)?;
+    valid.map_err(|error| invalid_txn(error, &context.shared.limits))?;
     apply::clear_negative_revisions(&mut request);
     let visited_keys = if check::has_ranges(&request) {
         visited_keys(&context, &credentials, &request).await?
@@ -268,7 +274,8 @@ pub(crate) async fn txn(
         // An empty transaction needs no user, also while authentication is enabled.
         let has_or_needs_user = identity.revision != 0 || check::operations(&request) > 0;
         let request = Arc::new(request);
-        let result = read_only_txn(mvcc, request.clone(), visited_keys).await?;
+        let result =
+            read_only_txn(&context.shared.memory, mvcc, request.clone(), visited_keys).await?;
         let took = began.elapsed();
         let stats = &member.stats;
         stats.count_request("ReadonlyTxn", result.is_ok(), took);
@@ -285,7 +292,7 @@ pub(crate) async fn txn(
         .member
         .propose_as(&context.raft_client, &credentials, raft)
         .await
-        .map_err(write_failure)?
+        .map_err(|error| write_failure(error, &context.shared.limits))?
     {
         apply::Response::Txn(mut response) => {
             context.fill(&mut response.header);
@@ -296,16 +303,17 @@ pub(crate) async fn txn(
 }
 
 /// The status of a write that returns pairs, which is applied even if they are too large.
-fn write_failure(error: api::Error) -> Status {
+fn write_failure(error: api::Error, limits: &LimitCounts) -> Status {
     if !matches!(error, api::Error::ResponseTooLarge) {
         return error.into();
     }
-    Limit::TxnResults.count();
+    limits.count(Limit::TxnResults);
     let text = "the results of its ranges, or its previous values, are too large";
     Status::new(error.code(), text).after_write()
 }
 
 async fn read_only_txn(
+    memory: &Arc<Memory>,
     mvcc: Arc<Mvcc>,
     request: Arc<pb::TxnRequest>,
     visited_keys: usize,
@@ -317,54 +325,58 @@ async fn read_only_txn(
                 apply::read_only_txn(&MeteredView { view, meter }, &request)
             })
         };
-        return on_another_thread(read).await;
+        return on_another_thread(memory, read).await;
     }
     let result = mvcc.read_pinned(|view| {
-        let meter = &ReadMeter::short(READ_INLINE_BYTES_MAX);
+        let meter = &ReadMeter::short(memory, READ_INLINE_BYTES_MAX);
         apply::read_only_txn(&MeteredView { view, meter }, &request)
     });
     if !matches!(result, Err(mvcc::Error::TooLarge)) {
         return Ok(result);
     }
-    on_another_thread(move |meter| {
+    on_another_thread(memory, move |meter| {
         read_again(&mvcc, meter, |view| apply::read_only_txn(view, &request))
     })
     .await
 }
 
 /// The error for a transaction that prost does not decode because it is nested too deep.
-pub(crate) fn explain_invalid_txn(request: &Bytes) -> Option<Status> {
+pub(crate) fn explain_invalid_txn(request: &Bytes, limits: &LimitCounts) -> Option<Status> {
     let depth = api::nesting::txn_depth(request)?;
-    (depth > check::TXN_DEPTH_MAX).then(|| invalid_txn(check::too_deep(depth)))
+    (depth > check::TXN_DEPTH_MAX).then(|| invalid_txn(check::too_deep(depth), limits))
 }
 
 /// Rejects a transaction with too many operations before it is decoded: two bytes of a request can
 /// become more than a hundred.
-pub(crate) fn check_encoded_txn(request: &Bytes, config: &Config) -> Result<(), Status> {
+pub(crate) fn check_encoded_txn(
+    request: &Bytes,
+    config: &Config,
+    limits: &LimitCounts,
+) -> Result<(), Status> {
     let max = check::operations_max(config.max_txn_ops);
     match api::nesting::txn_exceeds(request, max) {
         Some(false) => Ok(()),
         Some(true) => Err(invalid_txn(api::Error::TooManyOps.with_reason(format!(
             "the transaction and those in it have more than {max} comparisons and operations; split it, or raise --max-txn-ops"
-        )))),
+        )), limits)),
         None => Err(Status::undecodable()),
     }
 }
 
 /// Counts the errors of Quorate's own limits, which are those with a reason.
-fn invalid_txn(error: api::Error) -> Status {
+fn invalid_txn(error: api::Error, limits: &LimitCounts) -> Status {
     if error.reason().is_some() {
-        Limit::TxnSize.count();
+        limits.count(Limit::TxnSize);
     }
     error.into()
 }
 
 /// Counts the memory of the decoded operations, which can be many times that of the request.
-fn hold_operations(request: &pb::TxnRequest) -> Result<Held, Status> {
+fn hold_operations(memory: &Arc<Memory>, request: &pb::TxnRequest) -> Result<Held, Status> {
     let bytes = check::operations(request) * size_of::<pb::RequestOp>();
     let mut held = Held::default();
     if bytes > memory::SMALL_BYTES_MAX {
-        held.grow_to(bytes)?;
+        held.grow_to(memory, bytes)?;
     }
     Ok(held)
 }
@@ -381,7 +393,7 @@ async fn visited_keys(
         // The error has the number of keys, which only a user who may read them gets.
         let permits = |check: &PermissionCheck<'_>| check.txn(request);
         member.permit_read(&context.raft_client, credentials, permits).await?;
-        Limit::TxnKeys.count();
+        context.shared.limits.count(Limit::TxnKeys);
     }
     keys
 }

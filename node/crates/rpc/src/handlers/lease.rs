@@ -9,7 +9,6 @@ use prost::Message as _;
 use server::member::access::Credentials;
 
 use crate::admission;
-use crate::client_usage::Chosen;
 use crate::context::{CallInfo, Context};
 use crate::spans;
 use crate::status::Status;
@@ -107,7 +106,7 @@ pub(crate) async fn keep_alive(
     mut requests: impl Requests,
     encode: Encode<pb::LeaseKeepAliveResponse>,
 ) -> Result<Responses, Status> {
-    let (sender, responses) = Sender::new(KEEP_ALIVES_WAITING, encode);
+    let (sender, responses) = Sender::new(&context.shared.memory, KEEP_ALIVES_WAITING, encode);
     tokio::spawn(async move {
         let mut stopping = context.member.lifecycle.stopping();
         let result = tokio::select! {
@@ -161,7 +160,7 @@ async fn renew_all(
             Err(error) => return Err(error.into()),
         };
         let renewed = pb::LeaseKeepAliveResponse { header: Some(header), id, ttl };
-        if let Some(chosen) = Chosen::of(context, call, began) {
+        if let Some(chosen) = context.choose_for_usage(call, began) {
             let bytes = request.encoded_len() + renewed.encoded_len();
             chosen.count("LeaseRenew", None, bytes, began.elapsed());
         }

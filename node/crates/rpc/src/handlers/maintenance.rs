@@ -172,7 +172,7 @@ pub(crate) async fn snapshot(
     _: pb::SnapshotRequest,
     encode: Encode<pb::SnapshotResponse>,
 ) -> Result<Responses, Status> {
-    let (sender, responses) = Sender::new(SNAPSHOT_CHUNKS_WAITING, encode);
+    let (sender, responses) = Sender::new(&context.shared.memory, SNAPSHOT_CHUNKS_WAITING, encode);
     let version = context.member.snapshot_version().await?;
     let source = context.member.snapshot().await?;
     // The snapshot may have changes of users and roles that came after the check of the call.
@@ -309,7 +309,7 @@ pub(crate) async fn health_watch(
     request: api::health::HealthCheckRequest,
     encode: Encode<HealthCheckResponse>,
 ) -> Result<Responses, Status> {
-    let (sender, responses) = Sender::new(1, encode);
+    let (sender, responses) = Sender::new(&context.shared.memory, 1, encode);
     let mut stopping = context.member.lifecycle.stopping();
     let mut defragmenting = context.member.committer.defragmenting.subscribe();
     // The stream must not keep the name, which may be as large as a request.

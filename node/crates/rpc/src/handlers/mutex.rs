@@ -34,7 +34,7 @@ use apply::PermissionCheck;
 use auth::Identity;
 use bytes::Bytes;
 use server::member::access::Credentials;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 use self::requests::{Contender, Enqueued};
 use self::retry::retry;
@@ -50,10 +50,6 @@ use crate::status::Status;
 /// The TTL of the lease that is granted for a request without one, as in etcd.
 const DEFAULT_TTL_SECONDS: i64 = 60;
 
-/// Keys of contenders that this member creates or deletes at a time; further calls wait. Thousands of
-/// calls can arrive or be abandoned at once, and the writes of other clients would queue behind theirs.
-const LOCK_WRITES_MAX: usize = 128;
-
 /// A call fails if it could not create its key within this many request timeouts, so that its client
 /// can try another member. The first one passes if the raft leader fails with the proposal.
 const ENQUEUE_TIMEOUTS: u32 = 2;
@@ -61,8 +57,6 @@ const ENQUEUE_TIMEOUTS: u32 = 2;
 /// How long an error is delayed for the deletion of the key. It is shorter than the time for which a
 /// stopping member waits for its calls.
 const WITHDRAW_WAIT: Duration = Duration::from_secs(3);
-
-static WRITES: Semaphore = Semaphore::const_new(LOCK_WRITES_MAX);
 
 /// A lock that is held.
 pub(super) struct Acquired {
@@ -96,14 +90,15 @@ pub(super) async fn acquire(
     value: Option<Bytes>,
 ) -> Result<Acquired, Status> {
     let bytes = name.len() + value.as_ref().map_or(0, Bytes::len);
-    let memory = LockMemory::for_call(bytes, || is_held(&context, name))?;
+    let memory =
+        LockMemory::for_call(&context.shared.memory.locks, bytes, || is_held(&context, name))?;
     let lease = lease_or_new(&context, &credentials, lease).await?;
     let member = &context.member;
     let raft_client = &context.raft_client;
     let user = member.identify(raft_client, &credentials).await?.user;
     let contender = Contender::new(name, lease, value);
     let acquisition = Acquisition {
-        share: Share::of(contender.key.clone()),
+        share: Share::of(&context.shared.locks.claims, contender.key.clone()),
         context,
         credentials,
         user,
@@ -202,7 +197,8 @@ impl Acquisition {
     async fn enqueue(&self, answer: &Answer) -> Result<(Acquired, bool), Status> {
         let timeout = self.context.member.config.raft.request_timeout();
         let deadline = Instant::now() + ENQUEUE_TIMEOUTS * timeout;
-        let _permit = tokio::time::timeout_at(deadline.into(), WRITES.acquire())
+        let writes = &self.context.shared.locks.writes;
+        let _permit = tokio::time::timeout_at(deadline.into(), writes.acquire())
             .await
             .map_err(|_| api::Error::Timeout)?;
         let attempt = || async move {
@@ -287,7 +283,7 @@ impl Acquisition {
             return;
         };
         let attempt = || async {
-            let _permit = WRITES.acquire().await;
+            let _permit = self.context.shared.locks.writes.acquire().await;
             let delete = self.contender.withdraw(claim.modified);
             write_as(&self.context, &claim.user, delete).await
         };

@@ -1,47 +1,19 @@
 //! The Usage service, which etcd does not have, and its metrics.
-//!
-//! The space by prefix comes from a scan of the database that runs only when a client asks for it.
-//! Writes therefore cost nothing more, and a start reads nothing.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::Code;
 use metrics::Text;
-use mvcc::{Mvcc, Revision};
-use parking_lot::Mutex;
-use server::Member;
 use server::member::access::Credentials;
-use tokio::sync::Notify;
-use usage::{Rate, Report, Request, Scan, Space};
+use usage::{Rate, Report, Request};
 
-use crate::client_usage;
 use crate::context::Context;
 use crate::status::Status;
-
-/// After a scan, the next one waits this many times its duration, so that a console that stays open
-/// uses at most a fiftieth of a core.
-const PAUSE_FACTOR: u32 = 50;
-const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// Series of each metric, in addition to the one for the rest.
 const LABELS_MAX: usize = 20;
 const METRICS_WINDOW_SECONDS: u32 = 60;
-
-static SCANS: Mutex<Scans> = Mutex::new(Scans { last: None, percent: None });
-static SCAN_ENDED: Notify = Notify::const_new();
-
-struct Scans {
-    last: Option<Finished>,
-    /// Of the running scan.
-    percent: Option<u32>,
-}
-
-struct Finished {
-    space: Result<Space, Status>,
-    began: Instant,
-    next: Instant,
-}
 
 /// `Usage.Usage`
 pub(crate) async fn report(
@@ -55,66 +27,16 @@ pub(crate) async fn report(
     }
     let mut report = Report::default();
     if request.wants_space {
-        let ended = SCAN_ENDED.notified();
-        if start_scan(&context.member) {
-            let wait = Duration::from_millis(request.wait_ms.into());
-            let _ = tokio::time::timeout(wait, ended).await;
-        }
-        let scans = SCANS.lock();
-        report.scan_percent = scans.percent;
-        if let Some(last) = &scans.last {
-            report.space =
-                Some(Space { age_seconds: last.began.elapsed().as_secs(), ..last.space.clone()? });
-        }
+        let wait = Duration::from_millis(request.wait_ms.into());
+        context.shared.scans.report(&context.member, wait, &mut report).await?;
     }
     if request.window_seconds > 0 {
-        let collect =
-            move || (Some(client_usage::load(request.window_seconds)), client_usage::watchers());
+        let clients = context.shared.usage.clone();
+        let collect = move || (Some(clients.load(request.window_seconds)), clients.watchers());
         let collected = tokio::task::spawn_blocking(collect).await;
         (report.load, report.watchers) = collected.map_err(|_| api::Error::Stopped)?;
     }
     Ok(report)
-}
-
-/// Starts a scan if one is due. Returns whether one runs.
-fn start_scan(member: &Arc<Member>) -> bool {
-    let mut scans = SCANS.lock();
-    let is_due = scans.last.as_ref().is_none_or(|last| last.next <= Instant::now());
-    if scans.percent.is_none() && is_due {
-        scans.percent = Some(0);
-        let member = member.clone();
-        tokio::task::spawn_blocking(move || {
-            let mvcc = member.state.get().mvcc.clone();
-            let began = Instant::now();
-            let space = scan(&member, &mvcc).map_err(Status::from);
-            let next = Instant::now() + PAUSE_MIN.max(began.elapsed() * PAUSE_FACTOR);
-            *SCANS.lock() = Scans { last: Some(Finished { space, began, next }), percent: None };
-            SCAN_ENDED.notify_waiters();
-        });
-    }
-    scans.percent.is_some()
-}
-
-fn scan(member: &Member, mvcc: &Mvcc) -> Result<Space, api::Error> {
-    let at = mvcc.revision();
-    let mut after = Revision::default();
-    let mut scan = Scan::default();
-    let keys = mvcc.keys().max(1);
-    let mut seen = 0;
-    while !member.lifecycle.is_stopping() {
-        let records = mvcc.record_sizes(after, at);
-        let records = records.map_err(|error| server::from_mvcc(&error))?;
-        if records.is_empty() {
-            return Ok(scan.finish(at, true));
-        }
-        for record in records {
-            scan.add(&record.key, record.value_bytes, record.is_live);
-            seen += usize::from(record.is_live);
-            after = record.revision;
-        }
-        SCANS.lock().percent = Some((100 * seen / keys).min(99) as u32);
-    }
-    Err(api::Error::Stopped)
 }
 
 /// Writes the metrics. Everybody may read them, so with auth or client certificates they name no
@@ -128,7 +50,7 @@ pub(crate) fn write(context: &Context, text: &mut Text) {
     let is_public = |name: &str| is_open || usage::is_kubernetes(name);
     let prefix = |name: &str| format!("prefix=\"{name}\"");
     let client = |name: &str| format!("client=\"{name}\"");
-    let space = SCANS.lock().last.as_ref().and_then(|last| last.space.clone().ok());
+    let space = context.shared.scans.last_space();
     let prefixes = space.unwrap_or_default().prefixes;
     let of_space = |amount: fn(&usage::Prefix) -> u64| {
         let rows = prefixes.iter().map(|row| (&*row.prefix, amount(row)));
@@ -155,7 +77,7 @@ pub(crate) fn write(context: &Context, text: &mut Text) {
     fn per_minute(rate: &Rate) -> (&str, u64) {
         (&rate.name, (rate.requests_per_second * 60.0).round() as u64)
     }
-    let load = client_usage::load(METRICS_WINDOW_SECONDS);
+    let load = context.shared.usage.load(METRICS_WINDOW_SECONDS);
     text.labelled(
         "quorate_usage_prefix_requests_per_minute",
         "gauge",

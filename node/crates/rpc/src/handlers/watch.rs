@@ -17,16 +17,15 @@ use bytes::Bytes;
 use failpoint::failpoint;
 use mvcc::watch::{WatchStream, fragments};
 use server::member::access::Credentials;
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify};
 
 use self::direct::Direct;
 use super::unconfirmed::{AuthVersion, Unconfirmed};
-use crate::client_usage::{Chosen, Listed};
 use crate::context::{CallInfo, Context};
 use crate::limits::Limit;
 use crate::status::Status;
 use crate::stream::{Encode, Requests, Responses, Room, Sender};
-use crate::{admission, memory, relay, spans};
+use crate::{admission, spans};
 
 /// Encoded responses between the stream's queue and the socket.
 const RESPONSES_WAITING: usize = 16;
@@ -42,7 +41,7 @@ pub(crate) async fn watch(
     requests: impl Requests,
     encode: Encode<pb::WatchResponse>,
 ) -> Result<Responses, Status> {
-    let (sender, responses) = Sender::new(RESPONSES_WAITING, encode);
+    let (sender, responses) = Sender::new(&context.shared.memory, RESPONSES_WAITING, encode);
     tokio::spawn(async move {
         let result = serve(&context, call, requests, &sender).await;
         sender.end(result).await;
@@ -64,9 +63,10 @@ async fn serve(
         bypass: sender.bypass(),
     };
     let mvcc = context.member.state.get().mvcc.clone();
-    let stream = mvcc.watch_stream_with_sink(relay::wake(wake.clone()), Box::new(direct.clone()));
+    let stream = mvcc
+        .watch_stream_with_sink(context.due_streams.wake(wake.clone()), Box::new(direct.clone()));
     let stream = Arc::new(stream);
-    let _listed = Listed::of(context, &call, &stream);
+    let _listed = context.list_for_usage(&call, &stream);
     let capacity = Notify::new();
     let mut stopping = context.member.lifecycle.stopping();
     let result = tokio::select! {
@@ -78,21 +78,20 @@ async fn serve(
         _ = stopping.wait_for(Option::is_some) => Err(api::Error::Stopped.into()),
     };
     if result.as_ref().err().is_none_or(|status| status.code == api::Code::Canceled) {
-        remove_in_turn(stream).await;
+        remove_in_turn(stream, &context.shared.removing_watchers).await;
     }
     result
 }
 
 /// Removes the watchers of a client that has gone. The streams of a connection end at the same time,
 /// and would otherwise all run before the next request of another client.
-async fn remove_in_turn(stream: Arc<WatchStream>) {
-    static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+async fn remove_in_turn(stream: Arc<WatchStream>, turn: &Mutex<()>) {
     // A small stream is created faster than it would get its turn, so those would pile up.
     const WATCHERS_MIN: usize = 64;
     if stream.lag().watchers < WATCHERS_MIN {
         return;
     }
-    let _turn = TURN.lock().await;
+    let _turn = turn.lock().await;
     tokio::task::yield_now().await;
     drop(stream);
 }
@@ -128,14 +127,14 @@ async fn read_requests(
                 let began = Instant::now();
                 let _span = call.span.child(|| spans::watch(&create));
                 match permit_watch(context, &call.credentials, unconfirmed, &create).await {
-                    Ok(()) => create_within_limit(stream, &create),
+                    Ok(()) => create_within_limit(context, stream, &create),
                     // Clients retry a stream that ends, but not a watch that is cancelled.
                     Err(error) if error.code() == api::Code::Unavailable => {
                         return Err(error.into());
                     }
                     Err(error) => stream.refuse(&error.status_text()),
                 }
-                if let Some(chosen) = Chosen::of(context, call, began) {
+                if let Some(chosen) = context.choose_for_usage(call, began) {
                     let bytes = prost::Message::encoded_len(&create);
                     chosen.count("WatchCreate", Some(&create.key), bytes, began.elapsed());
                 }
@@ -147,13 +146,13 @@ async fn read_requests(
     }
 }
 
-fn create_within_limit(stream: &WatchStream, create: &pb::WatchCreateRequest) {
+fn create_within_limit(context: &Context, stream: &WatchStream, create: &pb::WatchCreateRequest) {
     let bytes = stream.all_watchers_bytes();
-    let max = memory::watchers_bytes_max();
+    let max = context.shared.memory.watchers_bytes_max();
     if bytes <= max {
         return stream.create(create);
     }
-    Limit::Watchers.count();
+    context.shared.limits.count(Limit::Watchers);
     stream.refuse(&format!(
         "quorate: the watchers of this member use {bytes} bytes, at most {max} are allowed: cancel unused watches, or give the member more memory"
     ));
@@ -262,6 +261,7 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
+    use crate::relay::Due;
 
     #[tokio::test]
     async fn only_a_stream_with_many_watchers_waits_for_its_removal() {
@@ -272,11 +272,11 @@ mod tests {
             Backend::open(disk, &file, Options::default()).unwrap();
         let (mvcc, ..) = mvcc::Mvcc::open(backend, &mut writer).unwrap();
         for (watchers, at_once) in [(1, true), (1000, false)] {
-            let stream = mvcc.watch_stream(relay::wake(Arc::default()));
+            let stream = mvcc.watch_stream(Due::default().wake(Arc::default()));
             for _ in 0..watchers {
                 stream.create(&pb::WatchCreateRequest { key: "k".into(), ..Default::default() });
             }
-            let removed = remove_in_turn(Arc::new(stream)).now_or_never();
+            let removed = remove_in_turn(Arc::new(stream), &Mutex::default()).now_or_never();
             assert_eq!(removed.is_some(), at_once, "{watchers} watchers");
         }
     }

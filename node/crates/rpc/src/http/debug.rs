@@ -1,19 +1,16 @@
 //! `/debug/vars` and `/debug/pprof/` (Go's `expvar` and `net/http/pprof`), as far as they apply
 //! without a Go runtime.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, header};
-use metrics::Text;
 use telemetry::profile::{
     self, PROFILE_DURATION_MAX, PROFILE_MEMORY_BYTES_MIN, PROFILE_PEAK_BYTES,
 };
 
 use super::response::{NO_SNIFF, error, method_not_allowed, plain};
 use crate::context::Context;
-use crate::{connections, memory};
 
 /// The duration of a profile without a valid `seconds`, as in Go.
 const PROFILE_DURATION_DEFAULT: Duration = Duration::from_secs(30);
@@ -23,8 +20,6 @@ const INDEX: &str = "\
 
 profile: a CPU profile for `go tool pprof`; ?seconds=N sets its duration, by default 30
 ";
-
-static REJECTED: AtomicU64 = AtomicU64::new(0);
 
 /// `/debug/vars`. Every client can read it, so `cmdline` has no arguments: they can contain a password.
 pub(super) fn vars(context: &Context, method: &Method) -> Response<Bytes> {
@@ -36,7 +31,7 @@ pub(super) fn vars(context: &Context, method: &Method) -> Response<Bytes> {
     let program = std::env::args_os().next().unwrap_or_default();
     let vars = serde_json::json!({
         "cmdline": [program.to_string_lossy()],
-        "file_descriptor_limit": connections::open_files(),
+        "file_descriptor_limit": context.shared.connections.open_files(),
         "raft.status": {
             "id": format!("{:x}", member.id.0),
             "term": progress.term(),
@@ -65,7 +60,7 @@ pub(super) async fn pprof(context: &Context, name: &str, query: &str) -> Respons
 
 async fn cpu_profile(context: &Context, query: &str) -> Response<Bytes> {
     let reject = |status, reason: String| {
-        REJECTED.fetch_add(1, Ordering::Relaxed);
+        context.shared.http_metrics.count_rejected_profile();
         pprof_error(status, &format!("Could not enable CPU profiling: {reason}"))
     };
     let seconds = servemux::values(query, "seconds").next();
@@ -78,15 +73,16 @@ async fn cpu_profile(context: &Context, query: &str) -> Response<Bytes> {
         let reason = format!("seconds is {given}, expected at most {max}");
         return reject(StatusCode::BAD_REQUEST, reason);
     }
-    if memory::process_bytes() < PROFILE_MEMORY_BYTES_MIN {
-        let given = memory::process_bytes() >> 20;
+    let process_bytes = context.shared.memory.process_bytes();
+    if process_bytes < PROFILE_MEMORY_BYTES_MIN {
+        let given = process_bytes >> 20;
         let min = PROFILE_MEMORY_BYTES_MIN >> 20;
         let reason = format!(
             "this member may use {given} MiB of memory, and a profile is safe only from {min} MiB on; raise the limit"
         );
         return reject(StatusCode::SERVICE_UNAVAILABLE, reason);
     }
-    let free_bytes = memory::process_bytes().saturating_sub(profile::anonymous_bytes());
+    let free_bytes = process_bytes.saturating_sub(profile::anonymous_bytes());
     if free_bytes < PROFILE_PEAK_BYTES {
         let free = free_bytes >> 20;
         let needed = PROFILE_PEAK_BYTES >> 20;
@@ -120,13 +116,4 @@ fn pprof_error(status: StatusCode, text: &str) -> Response<Bytes> {
     let one = HeaderValue::from_static("1");
     response.headers_mut().insert("x-go-pprof", one);
     response
-}
-
-/// Writes the metrics.
-pub(super) fn write(text: &mut Text) {
-    text.counter(
-        "quorate_profiles_rejected_total",
-        "Requests for a CPU profile that exceeded a limit or failed.",
-        REJECTED.load(Ordering::Relaxed),
-    );
 }

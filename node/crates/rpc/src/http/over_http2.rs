@@ -5,14 +5,11 @@ use http::{HeaderMap, HeaderValue, header};
 use http2::Block;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::SemaphorePermit;
 
+use crate::intake::Intake;
 use crate::link::{Inbound, Outbound};
 use crate::memory::{Level, SMALL_BYTES_MAX};
-
-/// The requests that may have a window for their whole body at a time, since these cannot wait for
-/// memory. The others arrive through the usual window.
-static LARGE_WINDOWS: Semaphore = Semaphore::const_new(4);
 
 /// Parses `:path`. Characters that Go accepts and the crate `http` does not are escaped.
 pub(crate) fn target(path: &[u8]) -> Option<PathAndQuery> {
@@ -33,11 +30,12 @@ pub(crate) fn target(path: &[u8]) -> Option<PathAndQuery> {
 /// Returns the body of a request, after it has let the client send it: with `100 Continue` if the
 /// client waits for that, and with a window for up to `bytes_max`. The caller keeps the
 /// permit until it has the response.
-pub(crate) fn invite_body(
+pub(crate) fn invite_body<'a>(
     to: &Outbound,
     headers: &HeaderMap,
     bytes_max: usize,
-) -> (Inbound, Option<SemaphorePermit<'static>>) {
+    intake: &'a Intake,
+) -> (Inbound, Option<SemaphorePermit<'a>>) {
     let is_continue = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"100-continue");
     if headers.get(header::EXPECT).is_some_and(is_continue) {
         to.headers(&Block::status(100), false);
@@ -46,8 +44,8 @@ pub(crate) fn invite_body(
     let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
     let body = to.inbound();
     let expected = length.unwrap_or(bytes_max).min(bytes_max);
-    let needs_window = expected > SMALL_BYTES_MAX && !Level::Scarce.is_reached();
-    let permit = needs_window.then(|| LARGE_WINDOWS.try_acquire().ok()).flatten();
+    let needs_window = expected > SMALL_BYTES_MAX && !intake.memory.has_reached(Level::Scarce);
+    let permit = needs_window.then(|| intake.large_windows.try_acquire().ok()).flatten();
     if permit.is_some() {
         body.expect(expected);
     }

@@ -11,6 +11,7 @@
 //!    call writes the key again, so that all deletions that are under way fail their comparison.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
@@ -20,7 +21,9 @@ use parking_lot::Mutex;
 /// more write.
 const GRANTS_KEPT: usize = 4096;
 
-static CLAIMS: Mutex<Claims> = Mutex::new(Claims::new());
+/// The claims of one member.
+#[derive(Default)]
+pub(crate) struct Claims(Mutex<State>);
 
 /// The last write of this member to a key.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,9 +37,13 @@ pub(crate) struct Claim {
 }
 
 /// The part of one call in the claim of its key. The call must end with [`Share::leave`].
-pub(crate) struct Share(Bytes);
+pub(crate) struct Share {
+    claims: Arc<Claims>,
+    key: Bytes,
+}
 
-struct Claims {
+#[derive(Default)]
+struct State {
     /// The keys of the calls in progress.
     keys: BTreeMap<Bytes, Calls>,
     /// The create revisions of the keys that were returned last.
@@ -51,14 +58,14 @@ struct Calls {
 
 impl Share {
     /// Begins a call with this key.
-    pub(crate) fn of(key: Bytes) -> Self {
-        CLAIMS.lock().keys.entry(key.clone()).or_default().count += 1;
-        Self(key)
+    pub(crate) fn of(claims: &Arc<Claims>, key: Bytes) -> Self {
+        claims.0.lock().keys.entry(key.clone()).or_default().count += 1;
+        Self { claims: claims.clone(), key }
     }
 
     /// Records a write, unless a later one is recorded.
     pub(crate) fn claim(&self, new: Claim) {
-        if let Some(calls) = CLAIMS.lock().keys.get_mut(&self.0)
+        if let Some(calls) = self.claims.0.lock().keys.get_mut(&self.key)
             && calls.claim.as_ref().is_none_or(|claim| claim.modified < new.modified)
         {
             calls.claim = Some(new);
@@ -67,7 +74,7 @@ impl Share {
 
     /// Moves the claim from one mod revision to the next one of the key.
     pub(crate) fn rewritten(&self, before: i64, after: i64) {
-        if let Some(claim) = CLAIMS.lock().claim(&self.0)
+        if let Some(claim) = self.claims.0.lock().claim(&self.key)
             && claim.modified == before
         {
             claim.modified = after;
@@ -76,8 +83,8 @@ impl Share {
 
     /// Whether no deletion of the key in this state can be under way.
     pub(crate) fn is_safe(&self, kv: &KeyValue) -> bool {
-        let mut claims = CLAIMS.lock();
-        let claim = claims.claim(&self.0);
+        let mut claims = self.claims.0.lock();
+        let claim = claims.claim(&self.key);
         claim.is_some_and(|claim| claim.modified == kv.mod_revision)
             || claims.granted.contains(&kv.create_revision)
     }
@@ -85,11 +92,11 @@ impl Share {
     /// Calls `send`, and records that the key was returned if that succeeds. Both happen in one step,
     /// because the client's next call may arrive on another thread.
     pub(crate) fn grant(&self, created: i64, send: impl FnOnce() -> bool) {
-        let mut claims = CLAIMS.lock();
+        let mut claims = self.claims.0.lock();
         if !send() {
             return;
         }
-        if let Some(claim) = claims.claim(&self.0) {
+        if let Some(claim) = claims.claim(&self.key) {
             claim.is_removable &= claim.created != created;
         }
         claims.granted.truncate(GRANTS_KEPT - 1);
@@ -98,28 +105,23 @@ impl Share {
 
     /// Ends the call. Returns the claim if the caller must delete the key.
     pub(crate) fn leave(&self) -> Option<Claim> {
-        let mut claims = CLAIMS.lock();
-        let calls = claims.keys.get_mut(&self.0)?;
+        let mut claims = self.claims.0.lock();
+        let calls = claims.keys.get_mut(&self.key)?;
         calls.count -= 1;
         if calls.count > 0 {
             return None;
         }
-        let claim = claims.keys.remove(&self.0)?.claim;
+        let claim = claims.keys.remove(&self.key)?.claim;
         claim.filter(|claim| claim.is_removable)
     }
 }
 
-impl Claims {
-    const fn new() -> Self {
-        Self { keys: BTreeMap::new(), granted: VecDeque::new() }
-    }
-
+impl State {
     fn claim(&mut self, key: &Bytes) -> Option<&mut Claim> {
         self.keys.get_mut(key)?.claim.as_mut()
     }
 }
 
-/// Each test has its own key and revisions, since the claims belong to the process.
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -134,27 +136,29 @@ mod tests {
 
     #[test]
     fn the_last_abandoned_call_deletes_the_key_and_a_later_one_must_write_it() {
-        let first = Share::of("a".into());
-        let second = Share::of("a".into());
+        let claims = Arc::default();
+        let first = Share::of(&claims, "a".into());
+        let second = Share::of(&claims, "a".into());
         first.claim(created(10));
         assert!(second.is_safe(&kv(10, 10)) && !second.is_safe(&kv(10, 11)));
         assert_eq!(first.leave(), None);
         second.grant(10, || false);
         assert_eq!(second.leave(), Some(created(10)));
-        let third = Share::of("a".into());
+        let third = Share::of(&claims, "a".into());
         assert!(!third.is_safe(&kv(10, 10)));
         assert_eq!(third.leave(), None);
     }
 
     #[test]
     fn a_key_that_was_returned_is_not_deleted_and_needs_no_write() {
-        let first = Share::of("b".into());
-        let second = Share::of("b".into());
+        let claims = Arc::default();
+        let first = Share::of(&claims, "b".into());
+        let second = Share::of(&claims, "b".into());
         first.claim(created(20));
         second.grant(20, || true);
         first.rewritten(20, 21);
         assert_eq!((second.leave(), first.leave()), (None, None));
-        let third = Share::of("b".into());
+        let third = Share::of(&claims, "b".into());
         assert!(third.is_safe(&kv(20, 22)) && !third.is_safe(&kv(23, 23)));
         assert_eq!(third.leave(), None);
     }

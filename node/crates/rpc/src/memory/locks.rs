@@ -1,11 +1,11 @@
 //! The memory of locks and elections, which has a limit of its own.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api::Code;
 
-use super::process_bytes;
-use crate::limits::Limit;
+use crate::limits::{Limit, LimitCounts};
 use crate::status::Status;
 
 /// Calls of locks and elections may have this share of the memory. They last, as watchers do.
@@ -17,58 +17,83 @@ const LOCK_CALL_BYTES: usize = 16 * 1024;
 /// Such a call holds its name this often: in its request, its key, and both ends of its range.
 const LOCK_NAME_COPIES: usize = 4;
 
-pub(super) static LOCKS_HELD: AtomicUsize = AtomicUsize::new(0);
+/// The memory of all locks and elections of a member, and its limit.
+#[derive(Debug)]
+pub(crate) struct LockBudget {
+    held: AtomicUsize,
+    bytes_max: usize,
+    limits: Arc<LimitCounts>,
+}
 
 /// Memory of locks and elections, until this value is dropped.
-#[derive(Debug, Default)]
-pub(crate) struct LockMemory(usize);
+#[derive(Debug)]
+pub(crate) struct LockMemory {
+    budget: Arc<LockBudget>,
+    bytes: usize,
+}
+
+impl LockBudget {
+    pub(super) fn new(process_bytes: usize, limits: Arc<LimitCounts>) -> Self {
+        Self { held: AtomicUsize::new(0), bytes_max: process_bytes / LOCKS_SHARE, limits }
+    }
+
+    pub(super) fn held(&self) -> usize {
+        self.held.load(Ordering::Relaxed)
+    }
+
+    fn too_many_waiters(&self, held: usize, more: usize, max: usize) -> Status {
+        self.limits.count(Limit::Locks);
+        let text = format!(
+            "quorate: the locks and elections of this member use {held} bytes and need {more} more, at most {max} are allowed: wait with fewer calls, keep other keys out of the prefix of a lock, or give the member more memory"
+        );
+        Status::new(Code::ResourceExhausted, text)
+    }
+}
 
 impl LockMemory {
+    /// Counts nothing until [`LockMemory::resize`].
+    pub(crate) fn new(budget: &Arc<LockBudget>) -> Self {
+        Self { budget: budget.clone(), bytes: 0 }
+    }
+
     /// Counts a call whose name and value have this size. The last quarter of the limit is for calls
     /// that need not wait, so that the waiters of one lock do not make all others unusable.
-    pub(crate) fn for_call(bytes: usize, must_wait: impl FnOnce() -> bool) -> Result<Self, Status> {
+    pub(crate) fn for_call(
+        budget: &Arc<LockBudget>,
+        bytes: usize,
+        must_wait: impl FnOnce() -> bool,
+    ) -> Result<Self, Status> {
         let bytes = LOCK_CALL_BYTES + LOCK_NAME_COPIES * bytes;
-        let held = LOCKS_HELD.load(Ordering::Relaxed);
-        let max = locks_bytes_max() / 4 * 3;
+        let held = budget.held();
+        let max = budget.bytes_max / 4 * 3;
         if held + bytes > max && must_wait() {
-            return Err(too_many_waiters(held, bytes, max));
+            return Err(budget.too_many_waiters(held, bytes, max));
         }
-        let mut memory = Self::default();
+        let mut memory = Self::new(budget);
         memory.resize(bytes)?;
         Ok(memory)
     }
 
     /// Counts `bytes` in total. Only growth can fail.
     pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), Status> {
-        if bytes <= self.0 {
-            LOCKS_HELD.fetch_sub(self.0 - bytes, Ordering::Relaxed);
+        if bytes <= self.bytes {
+            self.budget.held.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
         } else {
-            let more = bytes - self.0;
-            let max = locks_bytes_max();
+            let more = bytes - self.bytes;
+            let max = self.budget.bytes_max;
             let add = |held| Some(held + more).filter(|held| *held <= max);
-            LOCKS_HELD
+            self.budget
+                .held
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
-                .map_err(|held| too_many_waiters(held, more, max))?;
+                .map_err(|held| self.budget.too_many_waiters(held, more, max))?;
         }
-        self.0 = bytes;
+        self.bytes = bytes;
         Ok(())
     }
 }
 
 impl Drop for LockMemory {
     fn drop(&mut self) {
-        LOCKS_HELD.fetch_sub(self.0, Ordering::Relaxed);
+        self.budget.held.fetch_sub(self.bytes, Ordering::Relaxed);
     }
-}
-
-fn locks_bytes_max() -> usize {
-    process_bytes() / LOCKS_SHARE
-}
-
-fn too_many_waiters(held: usize, more: usize, max: usize) -> Status {
-    Limit::Locks.count();
-    let text = format!(
-        "quorate: the locks and elections of this member use {held} bytes and need {more} more, at most {max} are allowed: wait with fewer calls, keep other keys out of the prefix of a lock, or give the member more memory"
-    );
-    Status::new(Code::ResourceExhausted, text)
 }

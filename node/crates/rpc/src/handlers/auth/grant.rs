@@ -8,7 +8,6 @@ use api::etcdserverpb as pb;
 use apply::check;
 use auth::GrantPlan;
 use server::member::access::Credentials;
-use tokio::sync::Mutex;
 
 use super::change;
 use crate::context::Context;
@@ -17,9 +16,6 @@ use crate::status::Status;
 /// A grant is repeated if another member has changed the role between its plan and its entry. After
 /// this many attempts the call fails.
 const ATTEMPTS_MAX: usize = 3;
-
-/// Held from the plan of a grant until its entries are applied, so that the next plan includes them.
-static GRANTING: Mutex<()> = Mutex::const_new(());
 
 /// `Auth.RoleGrantPermission`: replaces any other permission of the role for the same range.
 pub(crate) async fn role_grant_permission(
@@ -34,7 +30,7 @@ pub(crate) async fn role_grant_permission(
     member.require_root(raft_client, &credentials).await?;
     let role = request.name;
     let permission = request.perm.ok_or(api::Error::PermissionNotGiven)?;
-    let granting = GRANTING.lock().await;
+    let granting = context.shared.granting.clone().lock_owned().await;
     // In a task, because a client that cancels its call must not stop it after the revoke.
     let granted = tokio::spawn(async move {
         let _granting = granting;

@@ -58,7 +58,7 @@ pub(crate) async fn range_stream(
     let member = &context.member;
     let identity = member.permit_read(&context.raft_client, &credentials, permits).await?;
     let mut chunks = Chunks::open(&context, request).await?;
-    let (sender, responses) = Sender::new(CHUNKS_WAITING, encode);
+    let (sender, responses) = Sender::new(&context.shared.memory, CHUNKS_WAITING, encode);
     // The first chunk is read before the headers are sent, so that an invalid revision fails the
     // whole call, as in etcd.
     let mut has_more = Ok(send_chunk(&context, &identity, &mut chunks, &sender).await?);
@@ -109,7 +109,7 @@ impl Chunks {
         let mut response = read.map_err(|error| server::from_mvcc(&error))?.response;
         let bytes = response.encoded_len() + size_of_val(response.kvs.as_slice());
         Ok(Chunks::Sorted {
-            _memory: Held::response(bytes)?,
+            _memory: Held::response(&context.shared.memory, bytes)?,
             pairs: std::mem::take(&mut response.kvs).into_iter(),
             end: Some(response),
         })
