@@ -19,6 +19,7 @@ mod named_tests;
 mod pages;
 mod plain;
 mod pure;
+mod statics;
 mod tokens;
 
 use crate::edges::CRATES;
@@ -36,6 +37,7 @@ pub(crate) fn command() -> Result<()> {
     problems.extend(crates::architecture()?);
     problems.extend(pure::pure_crates(&graph)?);
     problems.extend(circles::check(&texts, &graph.roots));
+    problems.extend(statics::check(&texts));
     problems.extend(crates::manifests(&graph));
     problems.extend(dependencies::origins(&graph, &deny));
     problems.extend(dependencies::versions(&graph, &deny));
