@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::member::{Kind, Member};
-use crate::ports;
+use crate::member::{Kind, Member, initial_cluster};
 use crate::tools::{Etcdctl, tool};
 use crate::wait::eventually;
 
@@ -64,11 +63,9 @@ impl Cluster {
         for (member, url) in members.iter_mut().zip(urls) {
             member.peer_url = url;
         }
-        let initial: Vec<String> =
-            members.iter().map(|m| format!("{}={}", m.name, m.peer_url)).collect();
-        let initial = initial.join(",");
+        let initial = initial_cluster(&members);
         for member in &mut members {
-            member.flags = flags(member, &initial, "new", &spec.flags);
+            configure(member, &initial, "new", &spec.flags);
         }
         Some(Self { members, dir })
     }
@@ -96,13 +93,8 @@ impl Cluster {
     pub fn add_member(&mut self, kind: Kind, extra: &[String]) -> &mut Member {
         let index = self.members.len();
         let mut member = member(kind, index, self.dir.path());
-        let initial: Vec<String> = self
-            .members
-            .iter()
-            .chain([&member])
-            .map(|m| format!("{}={}", m.name, m.peer_url))
-            .collect();
-        member.flags = flags(&member, &initial.join(","), "existing", extra);
+        let initial = initial_cluster(self.members.iter().chain([&member]));
+        configure(&mut member, &initial, "existing", extra);
         self.members.push(member);
         self.members.last_mut().expect("pushed just now")
     }
@@ -144,22 +136,11 @@ impl Cluster {
 
 /// A member of a cluster, with free ports and without flags.
 fn member(kind: Kind, index: usize, dir: &Path) -> Member {
-    let url = || format!("http://127.0.0.1:{}", ports::free());
-    Member::new(kind, &format!("m{index}"), url(), url(), dir)
+    Member::local(kind, &format!("m{index}"), "http", dir)
 }
 
-fn flags(member: &Member, initial: &str, state: &str, extra: &[String]) -> Vec<String> {
-    let mut flags = vec![
-        format!("--name={}", member.name),
-        format!("--data-dir={}", member.data_dir.display()),
-        format!("--listen-client-urls={}", member.client_url),
-        format!("--advertise-client-urls={}", member.client_url),
-        format!("--listen-peer-urls={}", member.peer_url),
-        format!("--initial-advertise-peer-urls={}", member.peer_url),
-        format!("--initial-cluster={initial}"),
-        format!("--initial-cluster-state={state}"),
-        format!("--initial-cluster-token={TOKEN}"),
-    ];
-    flags.extend_from_slice(extra);
-    flags
+fn configure(member: &mut Member, initial: &str, state: &str, extra: &[String]) {
+    let state = format!("--initial-cluster-state={state}");
+    let token = format!("--initial-cluster-token={TOKEN}");
+    member.configure([initial.to_owned(), state, token].iter().chain(extra));
 }

@@ -1,7 +1,8 @@
 //! Test helpers that run real members and real tools.
 //!
 //! Starts Quorate and etcd members with the same common flags, waits until they are ready, stops
-//! them, and runs etcdctl.
+//! them, and runs etcdctl. [`Member`] is the launcher of every member, and [`proxy`] injects the
+//! faults of a network.
 //!
 //! If a program is missing, a test reports this with [`report_skipped_test`] and returns.
 
@@ -12,6 +13,8 @@ pub mod metrics;
 pub mod pages;
 pub mod pki;
 pub mod ports;
+pub mod process;
+pub mod proxy;
 pub mod released;
 pub mod rng;
 pub mod tools;
@@ -19,8 +22,9 @@ pub mod wait;
 pub mod writers;
 
 pub use cluster::{Cluster, Spec};
-pub use member::{Kind, Member, launch};
+pub use member::{Kind, Member, initial_cluster, launch};
 pub use metrics::{metric, required_metric};
+pub use process::Process;
 pub use released::Release;
 pub use rng::Rng;
 pub use tools::{Etcdctl, quorate, report_skipped_test, tool};

@@ -1,12 +1,13 @@
-//! A Quorate or etcd member as a process.
+//! A Quorate or etcd member as a process: its command line, its log, its start and its end.
 
-use std::fs::File;
-use std::io::{Read as _, Seek as _, SeekFrom};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 use crate::memory::Limit;
+use crate::ports;
+use crate::process::{Log, Process, SIGCONT, SIGTERM};
 use crate::tools::{Etcdctl, quorate, tool};
 use crate::wait::eventually;
 
@@ -15,6 +16,9 @@ const READY: &str = "ready to serve client requests";
 
 /// Timeout of a start, for a machine with two busy cores.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Timeout of a clean stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The writers of a member that logs without a pause are never idle.
 const LOG_WRITERS_WAIT: Duration = Duration::from_secs(1);
@@ -50,6 +54,13 @@ pub fn launch(launcher: &[String], program: &Path) -> Command {
     }
 }
 
+/// The flag `--initial-cluster` with these members.
+pub fn initial_cluster<'a>(members: impl IntoIterator<Item = &'a Member>) -> String {
+    let pair = |member: &Member| format!("{}={}", member.name, member.peer_url);
+    let pairs: Vec<String> = members.into_iter().map(pair).collect();
+    format!("--initial-cluster={}", pairs.join(","))
+}
+
 /// A member: its configuration, and its process while one runs.
 #[derive(Debug)]
 pub struct Member {
@@ -69,9 +80,10 @@ pub struct Member {
     pub env: Vec<(String, std::ffi::OsString)>,
     /// A command that executes the program, see [`launch`]; usually empty.
     pub launcher: Vec<String>,
-    log: PathBuf,
-    child: Option<Child>,
-    read_from: u64,
+    /// The ID of the user and of the group that run the program, if not those of the test.
+    pub user: Option<u32>,
+    log: Log,
+    process: Option<Process>,
     memory: Option<Limit>,
 }
 
@@ -89,11 +101,47 @@ impl Member {
             flags: Vec::new(),
             env: Vec::new(),
             launcher: Vec::new(),
-            log: dir.join(format!("{name}.log")),
-            child: None,
-            read_from: 0,
+            user: None,
+            log: Log::new(dir.join(format!("{name}.log"))),
+            process: None,
             memory: None,
         }
+    }
+
+    /// As [`Member::new`], with free ports of 127.0.0.1. `scheme` is `http` or `https`.
+    pub fn local(kind: Kind, name: &str, scheme: &str, dir: &Path) -> Self {
+        let url = || format!("{scheme}://127.0.0.1:{}", ports::free());
+        Self::new(kind, name, url(), url(), dir)
+    }
+
+    /// Sets the flags of the next start: the member's name, directory and URLs, and then `extra`.
+    pub fn configure(&mut self, extra: impl IntoIterator<Item = impl Into<String>>) {
+        self.flags = vec![
+            format!("--name={}", self.name),
+            format!("--data-dir={}", self.data_dir.display()),
+            format!("--listen-client-urls={}", self.client_url),
+            format!("--advertise-client-urls={}", self.client_url),
+            format!("--listen-peer-urls={}", self.peer_url),
+            format!("--initial-advertise-peer-urls={}", self.peer_url),
+        ];
+        self.flags.extend(extra.into_iter().map(Into::into));
+    }
+
+    /// Replaces or adds one flag of the next start. `name` has no dashes in front.
+    pub fn set_flag(&mut self, name: &str, value: &str) {
+        let prefix = format!("--{name}=");
+        self.flags.retain(|flag| !flag.starts_with(&prefix));
+        self.flags.push(format!("{prefix}{value}"));
+    }
+
+    /// The flags with which etcdutl and `quorate-backup` restore the data of this member.
+    pub fn restore_flags(&self, token: &str) -> [String; 4] {
+        [
+            format!("--name={}", self.name),
+            format!("--data-dir={}", self.data_dir.display()),
+            format!("--initial-advertise-peer-urls={}", self.peer_url),
+            format!("--initial-cluster-token={token}"),
+        ]
     }
 
     /// Limits the memory of the next starts, see [`crate::memory`]. The test fails if the process needs
@@ -114,46 +162,40 @@ impl Member {
 
     /// Starts the process without waiting for it.
     pub fn spawn(&mut self) {
-        assert!(self.child.is_none(), "{} is already running", self.name);
-        let program = self
-            .program
-            .clone()
-            .or_else(|| self.kind.program())
-            .expect("the program was found before the cluster was created");
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(&self.log)
-            .expect("the test can write to its own directory");
-        self.read_from = log.metadata().map_or(0, |metadata| metadata.len());
+        assert!(self.process.is_none(), "{} is already running", self.name);
+        let program =
+            self.executable().expect("the program was found before the cluster was created");
         let mut command = launch(&self.launcher, &program);
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("ETCD_") {
                 command.env_remove(name);
             }
         }
-        let child = command
-            .args(&self.flags)
-            .envs(self.env.iter().map(|(name, value)| (name, value)))
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("the descriptor can be duplicated"))
-            .stderr(log)
-            .spawn()
-            .unwrap_or_else(|error| panic!("{:?} does not start: {error}", self.kind));
-        if let Some(limit) = &self.memory {
-            limit.observe(child.id());
+        command.args(&self.flags).envs(self.env.iter().cloned());
+        if let Some(user) = self.user {
+            command.uid(user).gid(user);
         }
-        self.child = Some(child);
+        let process = Process::spawn_logged(&mut command, &mut self.log);
+        if let Some(limit) = &self.memory {
+            limit.observe(process.id());
+        }
+        self.process = Some(process);
+    }
+
+    fn executable(&self) -> Option<PathBuf> {
+        self.program.clone().or_else(|| self.kind.program())
+    }
+
+    /// Whether the member has served clients since its last start.
+    pub fn is_ready(&self) -> bool {
+        self.log_text().contains(READY)
     }
 
     /// Waits until the member serves clients.
     pub fn wait_ready(&mut self) {
-        let name = self.name.clone();
-        eventually(&format!("readiness of {name}"), START_TIMEOUT, || {
-            if let Some(status) = self.exited() {
-                panic!("{name} exited with {status} before it was ready:\n{}", self.log_text());
-            }
-            if self.log_text().contains(READY) { Ok(()) } else { Err(self.log_tail()) }
+        eventually(&format!("readiness of {}", self.name), START_TIMEOUT, || {
+            self.assert_no_exit();
+            if self.is_ready() { Ok(()) } else { Err(self.log_tail()) }
         });
     }
 
@@ -163,67 +205,79 @@ impl Member {
         self.wait_ready();
     }
 
-    /// Sends SIGKILL.
+    /// Sends SIGKILL, and waits for the process to exit.
     pub fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            child.kill().expect("a child process can be killed");
-            child.wait().expect("a child process can be waited for");
-        }
+        self.process = None;
     }
 
     /// Sends SIGTERM and waits for the process to exit. Returns its exit code.
     pub fn terminate(&mut self) -> Option<i32> {
-        let mut child = self.child.take()?;
-        self.signal_child(&child, libc::SIGTERM);
-        let status = eventually(&format!("exit of {}", self.name), Duration::from_secs(20), || {
-            child.try_wait().ok().flatten().ok_or_else(|| self.log_tail())
-        });
-        status.code()
+        self.process.as_ref()?.signal(SIGTERM);
+        self.wait_exit(STOP_TIMEOUT).code()
     }
 
     /// Sends a signal to the running process.
     pub fn signal(&self, signal: i32) {
-        if let Some(child) = &self.child {
-            self.signal_child(child, signal);
+        if let Some(process) = &self.process {
+            process.signal(signal);
         }
     }
 
-    #[expect(
-        unsafe_code,
-        reason = "kill(2) has no safe wrapper in std; the process is a child of the test"
-    )]
-    fn signal_child(&self, child: &Child, signal: i32) {
-        // SAFETY: kill takes two integers and accesses no memory.
-        let result = unsafe { libc::kill(child.id() as libc::pid_t, signal) };
-        assert_eq!(result, 0, "cannot send signal {signal} to {}", self.name);
+    /// Sends SIGSTOP, and waits until every thread has stopped.
+    pub fn pause(&self) {
+        self.process.as_ref().expect("the process runs").pause();
     }
 
+    /// Ends a [`Member::pause`].
+    pub fn resume(&self) {
+        self.process.as_ref().expect("the process runs").signal(SIGCONT);
+    }
+
+    /// Whether the process was started, and the test has not seen its exit.
     pub fn is_running(&self) -> bool {
-        self.child.is_some()
+        self.process.is_some()
     }
 
     /// The exit status, if the process has exited by itself.
-    pub fn exited(&mut self) -> Option<std::process::ExitStatus> {
-        let status = self.child.as_mut()?.try_wait().ok().flatten();
-        if status.is_some() {
-            self.child = None;
-        }
+    pub fn exited(&mut self) -> Option<ExitStatus> {
+        self.exit_within(Duration::ZERO)
+    }
+
+    /// As [`Member::exited`], but waits for the exit until `timeout`.
+    pub fn exit_within(&mut self, timeout: Duration) -> Option<ExitStatus> {
+        let status = self.process.as_mut()?.exit_within(timeout)?;
+        self.process = None;
+        Some(status)
+    }
+
+    /// Waits for an exit that must happen.
+    #[track_caller]
+    pub fn wait_exit(&mut self, timeout: Duration) -> ExitStatus {
+        let Some(status) = self.exit_within(timeout) else {
+            panic!("exit of {} did not happen within {timeout:?}: {}", self.name, self.log_tail());
+        };
         status
     }
 
+    /// Panics with the log if the process has exited by itself.
+    #[track_caller]
+    pub fn assert_no_exit(&mut self) {
+        if let Some(status) = self.exited() {
+            let program = self.executable().unwrap_or_default();
+            let program = program.display();
+            panic!("{} ({program}) exited with {status}:\n{}", self.name, self.log_text());
+        }
+    }
+
+    /// The ID of the running process.
     pub fn pid(&self) -> Option<u32> {
-        self.child.as_ref().map(Child::id)
+        self.process.as_ref().map(|process| process.id())
     }
 
     /// The log since the last start.
     pub fn log_text(&self) -> String {
         self.wait_for_log_writers();
-        let mut bytes = Vec::new();
-        if let Ok(mut file) = File::open(&self.log) {
-            let _ = file.seek(SeekFrom::Start(self.read_from));
-            let _ = file.read_to_end(&mut bytes);
-        }
-        String::from_utf8_lossy(&bytes).into_owned()
+        self.log.text()
     }
 
     /// Quorate writes its log on other threads, which may be behind a response that the test has
@@ -244,14 +298,13 @@ impl Member {
     }
 
     fn log_tail(&self) -> String {
-        let text = self.log_text();
-        let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(5)..].join("\n")
+        self.wait_for_log_writers();
+        self.log.tail(5)
     }
 
     /// The log file, with the output of all starts.
     pub fn log_path(&self) -> &Path {
-        &self.log
+        self.log.path()
     }
 
     /// The bbolt database.

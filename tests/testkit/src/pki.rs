@@ -91,6 +91,20 @@ impl Authority {
         self.cert.to_str().expect("a path in UTF-8")
     }
 
+    /// The flags of a member that presents `files` on both ports, and requires a certificate of this
+    /// authority from clients and peers.
+    pub fn mutual_tls_flags(&self, files: &Files) -> Vec<String> {
+        let of_port = |port| {
+            [
+                format!("--{port}trusted-ca-file={}", self.cert()),
+                format!("--{port}cert-file={}", files.cert()),
+                format!("--{port}key-file={}", files.key()),
+                format!("--{port}client-cert-auth"),
+            ]
+        };
+        ["", "peer-"].into_iter().flat_map(of_port).collect()
+    }
+
     /// Issues a certificate. Existing files of the same name are replaced.
     pub fn issue(&self, request: &Request<'_>) -> Files {
         let hosts: Vec<String> = request.hosts.iter().map(|host| (*host).to_owned()).collect();

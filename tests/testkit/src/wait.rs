@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 /// Pause between two attempts. Short, because most conditions hold at the second one.
-const INTERVAL: Duration = Duration::from_millis(20);
+pub(crate) const INTERVAL: Duration = Duration::from_millis(20);
 
 /// Calls `attempt` until it returns a value, and returns that value. Panics with the last error at
 /// the deadline.
