@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use testkit::ports::free;
-use testkit::{Cluster, Kind, Spec, eventually, tool};
+use testkit::{Cluster, Kind, Process, Spec, eventually, tool};
 
 /// After this number of entries a member that was down needs a snapshot.
 const SNAPSHOT_ENTRIES: usize = 10;
@@ -52,13 +52,13 @@ fn every_failpoint_runs() {
     }
     cluster.members[follower].start();
 
-    let watch = Command::new(tool("etcdctl").expect("etcdctl is built"))
+    let mut watch = Command::new(tool("etcdctl").expect("etcdctl is built"));
+    watch
         .args(["watch", "key", "--rev=1", "--endpoints"])
         .arg(cluster.members[leader].endpoint())
         .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn();
-    let _watch = KillOnDrop(watch.expect("etcdctl starts"));
+        .stderr(Stdio::null());
+    let _watch = Process::spawn(&mut watch);
     let lease = etcdctl.ok(&["lease", "grant", "60"]);
     let lease = lease.split(' ').nth(1).expect("`lease ID granted with TTL(60s)`");
     etcdctl.ok(&["lease", "keep-alive", "--once", lease]);
@@ -110,16 +110,6 @@ fn every_failpoint_runs() {
     crashed.start();
     let value = crashed.etcdctl().ok(&["get", "key", "--print-value-only"]);
     assert_eq!(value.trim(), (5 * SNAPSHOT_ENTRIES - 1).to_string());
-}
-
-struct KillOnDrop(Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        // An error means that the process has ended.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 /// The body of the response.

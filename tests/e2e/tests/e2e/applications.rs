@@ -12,13 +12,14 @@ mod proxies;
 mod rabbitmq;
 
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use tempfile::NamedTempFile;
 use testkit::pki::{Authority, Files, Request};
+use testkit::process::Log;
 use testkit::{Cluster, Etcdctl, Kind, Spec, eventually, report_skipped_test, tool};
 
 use crate::tls::secure;
@@ -163,15 +164,7 @@ impl Store {
         };
         let member = issue("member", "member");
         let client = issue("client", common_name);
-        let flags = ["", "peer-"].map(|port| {
-            [
-                format!("--{port}cert-file={}", member.cert()),
-                format!("--{port}key-file={}", member.key()),
-                format!("--{port}trusted-ca-file={}", authority.cert()),
-                format!("--{port}client-cert-auth"),
-            ]
-        });
-        secure(&mut store.cluster, false, flags.as_flattened());
+        secure(&mut store.cluster, false, &authority.mutual_tls_flags(&member));
         store.tls = Some((authority, client));
         store.cluster.start_all();
         let etcdctl = store.etcdctl(store.leader());
@@ -288,46 +281,34 @@ fn http2_program(name: &str) -> Option<Command> {
 /// Runs a program that must succeed, and returns its output.
 fn run(command: &mut Command) -> String {
     let mut process = Process::start(command);
-    let status = eventually("the exit of the program", TIMEOUT, || {
-        let status = process.child.try_wait().expect("it is a child process");
-        status.ok_or_else(|| format!("{command:?} is running"))
-    });
+    let status = process.child.exit_within(TIMEOUT);
+    let status = status.unwrap_or_else(|| panic!("{command:?} still runs after {TIMEOUT:?}"));
     assert!(status.success(), "{command:?}: {status}");
     process.output()
 }
 
 /// A process that is killed when it is dropped. If the test fails, its output is printed.
 struct Process {
-    child: Child,
-    output: NamedTempFile,
+    child: testkit::Process,
+    log: Log,
+    _file: NamedTempFile,
 }
 
 impl Process {
     fn start(command: &mut Command) -> Self {
-        let output = NamedTempFile::new().expect("a temporary file can be created");
-        let append = || File::options().append(true).open(&output).expect("it exists");
-        let child = command
-            .stdin(Stdio::null())
-            .stdout(append())
-            .stderr(append())
-            .spawn()
-            .unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
-        Self { child, output }
+        let file = NamedTempFile::new().expect("a temporary file can be created");
+        let mut log = Log::new(file.path().to_owned());
+        Self { child: testkit::Process::spawn_logged(command, &mut log), log, _file: file }
     }
 
     fn output(&self) -> String {
-        String::from_utf8_lossy(&fs::read(&self.output).unwrap_or_default()).into_owned()
-    }
-
-    fn kill(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.log.text()
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.kill();
+        self.child.kill();
         if std::thread::panicking() {
             eprintln!("--- output of process {}\n{}", self.child.id(), self.output());
         }

@@ -23,6 +23,7 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::lease_client::LeaseClient;
 use pb::watch_request::RequestUnion;
 use prost::Message;
+use testkit::process::{SIGCONT, SIGSTOP, SIGTERM};
 use testkit::{Cluster, Kind, Spec, eventually, metric, metrics, report_skipped_test};
 use tonic::transport::Endpoint;
 
@@ -38,10 +39,6 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 const TTL: i64 = 300;
 
 const OVER_LIMIT: &str = "quorate_client_connections_over_limit_total";
-
-const SIGTERM: i32 = 15;
-const SIGSTOP: i32 = 19;
-const SIGCONT: i32 = 18;
 
 // Frame types.
 const DATA: u8 = 0;

@@ -7,14 +7,12 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use serde_json::Value;
+use testkit::process::SIGSTOP;
 use testkit::{Cluster, Kind, Spec, eventually, quorate, report_skipped_test};
 
 use crate::load::runtime;
 
 const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
-
-/// The same on all supported Linux platforms.
-const SIGSTOP: i32 = 19;
 
 fn run(arguments: &[&str]) -> String {
     let output =

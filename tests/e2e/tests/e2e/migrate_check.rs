@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use testkit::pki::{Authority, Files, Request};
 use testkit::ports::free;
+use testkit::process::SIGSTOP;
 use testkit::{Cluster, Etcdctl, Kind, Spec, eventually, quorate, report_skipped_test, tool};
 
 use crate::tls::secure;
@@ -20,9 +21,6 @@ const TIMEOUT: &str = "--timeout=30000";
 /// Findings that depend on the machine's load and disk, or that all members on loopback have.
 const IGNORED: [&str; 5] =
     ["round_trip_high", "disk_small", "disk_unchecked", "peer_url_local", "variables_unseen"];
-
-/// The same on all supported Linux platforms.
-const SIGSTOP: i32 = 19;
 
 /// Configures members of a version of etcd.
 fn prepare(program: &str, members: usize, flags: &[&str]) -> Option<Cluster> {

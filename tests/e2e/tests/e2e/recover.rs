@@ -10,17 +10,10 @@ use testkit::{Member, quorate};
 
 const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
 
-/// Sets a flag for the next start.
-fn set_flag(member: &mut Member, name: &str, value: &str) {
-    let prefix = format!("--{name}=");
-    member.flags.retain(|flag| !flag.starts_with(&prefix));
-    member.flags.push(format!("{prefix}{value}"));
-}
-
 /// Sets the data directory for the next start.
 fn move_to(member: &mut Member, dir: &Path) {
     member.data_dir = dir.to_owned();
-    set_flag(member, "data-dir", &dir.display().to_string());
+    member.set_flag("data-dir", &dir.display().to_string());
 }
 
 fn copy_dir(from: &Path, to: &Path) {

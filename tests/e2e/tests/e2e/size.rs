@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
+use testkit::process::SIGSTOP;
 use testkit::{
     Cluster, Kind, Member, Spec, eventually, metric, quorate, report_skipped_test, tool,
 };
@@ -355,7 +356,6 @@ fn without_room_for_a_copy_or_a_cache_the_log_names_the_disk_and_nothing_is_lost
 /// The start takes long because a paused peer returns no hash.
 #[test]
 fn a_long_start_shows_its_progress_on_the_metrics_port() {
-    const SIGSTOP: i32 = 19;
     let spec = Spec::of(Kind::Quorate, 3).flag("--feature-gates=InitialCorruptCheck=true");
     let Some(mut cluster) = Cluster::start(&spec) else {
         return report_skipped_test("start_progress", MISSING);

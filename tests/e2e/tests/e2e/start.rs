@@ -9,14 +9,11 @@ pub(crate) mod fake;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
-use testkit::{
-    Cluster, Kind, Member, Spec, eventually, launch, ports, quorate, report_skipped_test, tool,
-};
+use testkit::{Cluster, Kind, Member, Spec, eventually, ports, quorate, report_skipped_test, tool};
 
 use self::fake::Fake;
 use crate::documented;
@@ -88,7 +85,7 @@ struct Attempt {
     data: PathBuf,
     flags: Vec<String>,
     user: Option<u32>,
-    /// See [`launch`].
+    /// See [`testkit::launch`].
     launcher: Vec<String>,
 }
 
@@ -128,51 +125,34 @@ impl Attempt {
     fn run(self) -> Result<Vec<String>, String> {
         let before = listing(&self.data);
         let client = format!("http://127.0.0.1:{}", ports::free());
-        let log = tempfile::NamedTempFile::new().expect("the file can be created");
         // A directory that other users can read, which the build directory may not be.
         let public = tempfile::Builder::new()
             .permissions(std::fs::Permissions::from_mode(0o755))
             .tempdir()
             .expect("the directory can be created");
-        let mut program = quorate();
+        let mut member = Member::new(Kind::Quorate, &self.name, client, self.peer, public.path());
+        member.data_dir.clone_from(&self.data);
+        member.launcher = self.launcher;
+        member.user = self.user;
         if self.user.is_some() {
             let copy = public.path().join("quorate");
-            std::fs::copy(&program, &copy).expect("the program can be copied");
-            program = copy;
+            std::fs::copy(quorate(), &copy).expect("the program can be copied");
+            member.program = Some(copy);
         }
-        let mut command = launch(&self.launcher, &program);
-        command
-            .arg(format!("--name={}", self.name))
-            .arg(format!("--data-dir={}", self.data.display()))
-            .arg(format!("--listen-client-urls={client}"))
-            .arg(format!("--advertise-client-urls={client}"))
-            .arg(format!("--listen-peer-urls={}", self.listen.as_ref().unwrap_or(&self.peer)))
-            .arg(format!("--initial-advertise-peer-urls={}", self.peer))
-            .args(&self.flags)
-            .stdin(Stdio::null())
-            .stdout(log.reopen().expect("the descriptor can be duplicated"))
-            .stderr(log.reopen().expect("the descriptor can be duplicated"));
-        if let Some(user) = self.user {
-            command.uid(user).gid(user);
+        member.configure(self.flags);
+        if let Some(listen) = &self.listen {
+            member.set_flag("listen-peer-urls", listen);
         }
-        let mut child = command.spawn().expect("the program starts");
-        let status = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            eventually("exit of the member", Duration::from_secs(25), || {
-                let exited = child.try_wait().expect("the child process exists");
-                exited.ok_or_else(|| "it is still running".to_owned())
-            })
-        }));
-        if status.is_err() {
-            child.kill().expect("the child process exists");
-            child.wait().expect("the child process exists");
-        }
-        let text = std::fs::read_to_string(log.path()).expect("the log exists");
+        member.spawn();
+        let status = member.exit_within(Duration::from_secs(25));
+        member.kill();
+        let text = member.log_text();
         match status {
-            Err(_) => return Err(format!("it started:\n{text}")),
-            Ok(status) if status.success() => {
+            None => return Err(format!("it started:\n{text}")),
+            Some(status) if status.success() => {
                 return Err(format!("it exited with code 0:\n{text}"));
             }
-            Ok(_) => {}
+            Some(_) => {}
         }
         let after = listing(&self.data);
         if before != after {

@@ -1,10 +1,10 @@
 //! The control plane as processes: certificates, API server, controller manager, kubectl.
 
-use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
+use testkit::process::{Log, Process};
 use testkit::{Cluster, eventually, ports, tool};
 
 /// Interval of the compactions by the API server; the default is five minutes. It is long enough
@@ -25,8 +25,8 @@ pub(crate) enum Cache {
 pub(crate) struct Control {
     /// A kubeconfig with administrator rights.
     pub kubeconfig: PathBuf,
-    api: Process,
-    manager: Option<Process>,
+    api: Component,
+    manager: Option<Component>,
 }
 
 impl Control {
@@ -80,7 +80,7 @@ impl Control {
 
     /// The log of the API server.
     pub(crate) fn api_log(&self) -> String {
-        self.api.log_text()
+        self.api.log.text()
     }
 
     /// The API server's metrics, in the text format.
@@ -90,15 +90,15 @@ impl Control {
 
     /// Asserts that the processes still run.
     pub(crate) fn assert_running(&mut self) {
-        for process in [&mut self.api].into_iter().chain(&mut self.manager) {
-            if let Some(status) = process.child.try_wait().expect("the child process exists") {
-                panic!("{} exited with {status}:\n{}", process.name, process.log_tail());
+        for component in [&mut self.api].into_iter().chain(&mut self.manager) {
+            if let Some(status) = component.process.exited() {
+                panic!("{} exited with {status}:\n{}", component.name, component.log_tail());
             }
         }
     }
 }
 
-fn api_server(mut flags: Vec<String>, dir: &Path, port: &str) -> Process {
+fn api_server(mut flags: Vec<String>, dir: &Path, port: &str) -> Component {
     let file = |name: &str| dir.join(name).display().to_string();
     flags.extend([
         format!("--etcd-compaction-interval={COMPACTION}"),
@@ -120,10 +120,10 @@ fn api_server(mut flags: Vec<String>, dir: &Path, port: &str) -> Process {
         // The storage layer logs which calls the store does not support, and the compactions.
         "--vmodule=store=4,watcher=4,compact=4,feature_support_checker=4".to_owned(),
     ]);
-    Process::start("kube-apiserver", &flags, dir)
+    Component::start("kube-apiserver", &flags, dir)
 }
 
-fn controller_manager(dir: &Path, kubeconfig: &Path, controllers: &str) -> Process {
+fn controller_manager(dir: &Path, kubeconfig: &Path, controllers: &str) -> Component {
     let flags = [
         format!("--controllers={controllers}"),
         format!("--kubeconfig={}", kubeconfig.display()),
@@ -133,7 +133,7 @@ fn controller_manager(dir: &Path, kubeconfig: &Path, controllers: &str) -> Proce
         // No client uses its port.
         "--secure-port=0".to_owned(),
     ];
-    Process::start("kube-controller-manager", &flags, dir)
+    Component::start("kube-controller-manager", &flags, dir)
 }
 
 /// The path of a program that `make tools` builds. The test has checked before that it exists.
@@ -178,46 +178,33 @@ pub(crate) fn kill_with_thread(command: &mut Command) -> &mut Command {
 
 /// A running program and its log. The program is killed when this is dropped.
 #[derive(Debug)]
-struct Process {
+struct Component {
     name: &'static str,
-    child: Child,
-    log: PathBuf,
+    process: Process,
+    log: Log,
 }
 
-impl Process {
+impl Component {
     fn start(name: &'static str, flags: &[String], dir: &Path) -> Self {
-        let path = dir.join(format!("{name}.log"));
-        let log = File::create(&path).expect("the test's own folder");
-        let child = kill_with_thread(&mut Command::new(program(name)))
+        let mut log = Log::new(dir.join(format!("{name}.log")));
+        let mut command = Command::new(program(name));
+        kill_with_thread(&mut command)
             .args(flags)
             // The tests parse the times in the log as UTC.
             .env("TZ", "UTC")
             // Less garbage collection leaves the cores to the programs under test.
-            .env("GOGC", "400")
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("the descriptor can be duplicated"))
-            .stderr(log)
-            .spawn()
-            .unwrap_or_else(|error| panic!("{name} cannot be started: {error}"));
-        Self { name, child, log: path }
-    }
-
-    fn log_text(&self) -> String {
-        String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
+            .env("GOGC", "400");
+        Self { name, process: Process::spawn_logged(&mut command, &mut log), log }
     }
 
     fn log_tail(&self) -> String {
-        let text = self.log_text();
-        let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(20)..].join("\n")
+        self.log.tail(20)
     }
 }
 
-impl Drop for Process {
+impl Drop for Component {
     fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.process.kill();
         if std::thread::panicking() {
             eprintln!("--- log of {}\n{}", self.name, self.log_tail());
         }

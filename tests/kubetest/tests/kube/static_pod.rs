@@ -111,9 +111,7 @@ impl Node {
         let probes = probes.as_ref().expect("the Pod was started");
         for (kind, probe) in [("startup", &probes.startup), ("readiness", &probes.readiness)] {
             eventually(&format!("the {kind} of {name}"), START_MAX, || {
-                if let Some(status) = member.exited() {
-                    panic!("{name} exited with {status}:\n{}", member.log_text());
-                }
+                member.assert_no_exit();
                 probe.execute()
             });
         }

@@ -68,7 +68,7 @@ fn fail_over(store: Option<Store>) -> Option<()> {
     }
 
     let leader = store.leader();
-    primary.process.kill();
+    primary.process.child.kill();
     store.cluster.members[leader].kill();
     eventually("the promotion of the replica", TIMEOUT, || {
         replica.assert_running();

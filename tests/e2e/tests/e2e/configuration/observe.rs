@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use client::{Connection, Error, Security};
 use tempfile::TempDir;
+use testkit::Process;
 use testkit::pki::{Authority, Request};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
@@ -63,15 +64,6 @@ pub(super) struct Machine {
     callers: Vec<(&'static str, Security)>,
     journal: UnixDatagram,
     runtime: Runtime,
-}
-
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 impl Machine {
@@ -145,7 +137,7 @@ impl Machine {
             fs::write(self.dir.path().join("file.yml"), file).expect("a writable directory");
             command.arg("--config-file=../file.yml");
         }
-        let mut process = Process(command.spawn().expect("the program starts"));
+        let mut process = Process::spawn(&mut command);
         let mut facts = Facts::from([("journal", String::new())]);
         let mut journal = None;
         let observed = self.runtime.block_on(async {
@@ -166,7 +158,7 @@ impl Machine {
     }
 
     async fn until_exit(&self, process: &mut Process, journal: &mut Option<String>) {
-        while process.0.try_wait().expect("a child").is_none() {
+        while process.exited().is_none() {
             self.read_journal(journal);
             tokio::time::sleep(Duration::from_millis(5)).await;
         }

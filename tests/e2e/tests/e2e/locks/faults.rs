@@ -1,22 +1,17 @@
 //! Locks in a mixed cluster, across a change of the raft leader, and on a member that falls behind.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-use testkit::{Cluster, Kind, Member, Spec, eventually, metric, report_skipped_test};
+use testkit::process::{SIGCONT, SIGSTOP};
+use testkit::{Cluster, Kind, Member, Process, Spec, eventually, metric, report_skipped_test};
 use tonic::Code;
 
 use super::compared::{next, observe};
 use super::{Client, LONG, MISSING, TIMEOUT, text, unknown};
 use crate::leases::move_leader;
-
-const SIGCONT: i32 = 18;
-const SIGSTOP: i32 = 19;
-
-/// An etcdctl that runs until it is dropped.
-struct Running(Child);
 
 /// What the clients of one lock share.
 #[derive(Default)]
@@ -79,26 +74,18 @@ fn with_etcdctl(member: &Member, client: &Client) {
         client.lock("go", 1).ok();
         let mut etcdctl = Command::new(testkit::tool("etcdctl").expect("it has run before"));
         etcdctl.env("ETCDCTL_ENDPOINTS", member.endpoint());
-        let child = etcdctl.args(command).stdout(Stdio::piped()).spawn();
-        let mut etcdctl = Running(child.expect("etcdctl starts"));
+        let mut etcdctl = Process::spawn(etcdctl.args(command).stdout(Stdio::piped()));
         client.wait_for_keys("go/", 2);
         let waiter = client.queued("go", || client.campaign("go", 2, "v"));
         let theirs = client.keys("go/").swap_remove(1);
         client.unlock("go/1").ok();
-        let output = BufReader::new(etcdctl.0.stdout.as_mut().expect("a pipe"));
+        let output = BufReader::new(etcdctl.stdout.as_mut().expect("a pipe"));
         let line = output.lines().next().and_then(Result::ok);
         assert_eq!(line, Some(text(&theirs.key)));
         assert!(!waiter.has_ended());
         client.revoke(theirs.lease).ok();
         waiter.ok();
         client.unlock("go/2").ok();
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

@@ -10,15 +10,13 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use serde_json::Value;
+use testkit::process::{SIGCONT, SIGSTOP};
 use testkit::{Cluster, Kind, Spec, eventually, report_skipped_test};
 
 use super::{Line, MISSING, PATIENCE, SECRET, on_both, text};
 use crate::leases::move_leader;
 use crate::load::{client, runtime};
 use crate::membership::id_of;
-
-const SIGCONT: i32 = 18;
-const SIGSTOP: i32 = 19;
 
 const LATE_HEARTBEAT: &str = "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk";
 const READ_RETRY: &str = "waiting for ReadIndex response took too long, retrying";

@@ -7,13 +7,11 @@ use std::process::Command;
 
 use api::etcdserverpb as pb;
 use serde_json::Value;
+use testkit::process::{SIGBUS, SIGTERM};
 use testkit::{Cluster, Kind, Member, Spec, report_skipped_test, required_metric};
 
 use super::{MISSING, exit_of, lines, on_both, through_shell};
 use crate::load::{client, runtime};
-
-const SIGBUS: i32 = 7;
-const SIGTERM: i32 = 15;
 
 /// A line with this key nearly fills a pipe.
 const KEY_BYTES: usize = 60_000;

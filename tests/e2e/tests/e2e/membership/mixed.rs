@@ -1,6 +1,5 @@
 //! The strict reconfiguration check in mixed clusters, with a leader of either program.
 
-use std::process::Command;
 use std::time::Duration;
 
 use testkit::{Cluster, Etcdctl, Kind, Spec, eventually, report_skipped_test, required_metric};
@@ -156,9 +155,7 @@ fn in_a_mixed_cluster_quorate_checks_promotions_under_any_leader() {
     assert_log(&cluster, QUORATE, "as leader");
 
     // A paused learner is still connected.
-    let pid = cluster.members[learner].pid().expect("the process runs").to_string();
-    let stopped = Command::new("kill").args(["-STOP", &pid]).status();
-    assert!(stopped.is_ok_and(|status| status.success()));
+    cluster.members[learner].pause();
     let error = eventually("detection of the paused learner", Duration::from_secs(20), || {
         let error = member_command(&quorate, &["promote", &id]);
         assert_ne!(error, "ok");

@@ -124,7 +124,7 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
     world.await_log(new, "lag: ");
     clients.take_gaps();
     world.run(&Step::named("switch").with("MIRROR_PID", &mirror.0));
-    world.await_log(new, "ready to serve client requests");
+    world.await_ready(new);
     clients.set_urls(vec![new_url.clone()]);
 
     let hash = |world: &mut World, index, revision| {

@@ -11,7 +11,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use testkit::pages::Shell;
 use testkit::pki::{Authority, Request};
-use testkit::{Kind, Member, eventually, ports, quorate, report_skipped_test, tool};
+use testkit::{Kind, Member, eventually, initial_cluster, quorate, report_skipped_test, tool};
 
 use super::clients::Dialer;
 use super::page::Step;
@@ -110,14 +110,7 @@ impl World {
                 let ca = authority.cert();
                 let cert = files.cert();
                 let key = files.key();
-                for port in ["", "peer-"] {
-                    self.flags.extend([
-                        format!("--{port}trusted-ca-file={ca}"),
-                        format!("--{port}cert-file={cert}"),
-                        format!("--{port}key-file={key}"),
-                        format!("--{port}client-cert-auth"),
-                    ]);
-                }
+                self.flags.extend(authority.mutual_tls_flags(&files));
                 for (name, file) in [("cacert", ca), ("cert", cert), ("key", key)] {
                     let variable = format!("ETCDCTL_{}", name.to_uppercase());
                     self.shell_env.push((variable, file.into()));
@@ -167,31 +160,19 @@ impl World {
     /// Adds a machine with an empty disk, and returns its index.
     pub(super) fn machine(&mut self) -> usize {
         self.names += 1;
-        let url = || format!("{}://127.0.0.1:{}", self.scheme, ports::free());
         let name = format!("m{}", self.names);
-        let member = Member::new(Kind::Quorate, &name, url(), url(), self.dir.path());
-        self.members.push(member);
+        self.members.push(Member::local(Kind::Quorate, &name, self.scheme, self.dir.path()));
         self.members.len() - 1
     }
 
     /// Starts a process with a step of the page, without waiting for it.
     pub(super) fn spawn(&mut self, index: usize, step: Step) {
-        let initial =
-            self.members.iter().map(|member| format!("{}={}", member.name, member.peer_url));
-        let initial = initial.collect::<Vec<_>>().join(",");
+        let needs_members = !step.script.contains("--initial-cluster=");
+        let initial = needs_members.then(|| initial_cluster(&self.members));
         let member = &mut self.members[index];
-        let mut flags = vec![
-            format!("--name={}", member.name),
-            format!("--data-dir={}", member.data_dir.display()),
-            format!("--listen-client-urls={}", member.client_url),
-            format!("--advertise-client-urls={}", member.client_url),
-            format!("--listen-peer-urls={}", member.peer_url),
-            format!("--initial-advertise-peer-urls={}", member.peer_url),
-        ];
-        if !step.script.contains("--initial-cluster=") {
-            flags.push(format!("--initial-cluster={initial}"));
-        }
-        flags.extend(self.flags.iter().cloned());
+        member.configure(initial.iter().chain(&self.flags));
+        // The process is a shell with the page's command, which has the member's flags in a variable.
+        let flags = member.flags.join(" ");
         let hold = |version| format!("--hold-cluster-version={version}");
         let script = step.with(&hold("3.5"), &hold(self.held)).script;
         member.kind = if script.starts_with("etcd") { Kind::Etcd } else { Kind::Quorate };
@@ -199,14 +180,14 @@ impl World {
         let exec = if script.contains("exec ") { "" } else { "exec " };
         member.flags = vec!["-c".to_owned(), format!("{exec}{script}")];
         member.env.clone_from(&self.shell_env);
-        member.env.push(("FLAGS".into(), flags.join(" ").into()));
+        member.env.push(("FLAGS".into(), flags.into()));
         member.spawn();
     }
 
     /// Starts a process with a step of the page, and waits until it serves.
     pub(super) fn start(&mut self, index: usize, step: Step) {
         self.spawn(index, step);
-        self.await_log(index, "ready to serve client requests");
+        self.await_ready(index);
     }
 
     /// Moves the leadership to a voter.
@@ -304,6 +285,13 @@ impl World {
         });
     }
 
+    pub(super) fn await_ready(&mut self, index: usize) {
+        self.until("readiness", |world| {
+            let member = &world.members[index];
+            member.is_ready().then_some(()).ok_or(format!("{} is not ready", member.name))
+        });
+    }
+
     pub(super) fn await_log(&mut self, index: usize, text: &str) {
         self.until(&format!("the log line {text:?}"), |world| {
             let member = &world.members[index];
@@ -366,11 +354,7 @@ impl World {
         attempt: impl Fn(&World) -> Result<T, String>,
     ) -> T {
         eventually(what, PATIENCE, || {
-            for member in &mut self.members {
-                if let Some(status) = member.exited() {
-                    panic!("{} exited with {status}:\n{}", member.name, member.log_text());
-                }
-            }
+            self.members.iter_mut().for_each(Member::assert_no_exit);
             attempt(self)
         })
     }

@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use testkit::{Cluster, Kind, Spec, eventually, report_skipped_test};
 
 use super::world::Program::{Etcd3_5_35, Etcd3_6, Quorate};
-use super::world::{PATIENCE, World, new_url, pause, signal};
+use super::world::{PATIENCE, World, new_url};
 use crate::start::fake::Fake;
 
 #[test]
@@ -175,11 +175,11 @@ fn a_member_proposes_nothing_next_to_etcd_3_4() {
             log.contains("loaded cluster").then_some(()).ok_or(log)
         });
         if member.name == "m1" {
-            pause(member);
+            member.pause();
         }
     }
     Fake::start_at(&old, "[]", VERSION, "");
-    signal(second, "-CONT");
+    second.resume();
     // The first one that learns of a leader exits. The other one may then be without a leader.
     let stopped = eventually("an exit", PATIENCE, || {
         let first_stops = first.log_text().contains("the member stops");

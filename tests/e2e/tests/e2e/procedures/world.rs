@@ -129,7 +129,7 @@ impl World {
         self.names += 1;
         let name = format!("m{}", self.names);
         Node {
-            member: Member::new(Kind::Quorate, &name, new_url(), new_url(), self.dir.path()),
+            member: Member::local(Kind::Quorate, &name, "http", self.dir.path()),
             run,
             is_learner: false,
             initial: Vec::new(),
@@ -137,9 +137,7 @@ impl World {
     }
 
     fn initial_cluster(&self) -> String {
-        let members = self.nodes.iter().map(|node| &node.member);
-        let members = members.map(|member| format!("{}={}", member.name, member.peer_url));
-        format!("--initial-cluster={}", members.collect::<Vec<_>>().join(","))
+        testkit::initial_cluster(self.nodes.iter().map(|node| &node.member))
     }
 
     fn set_initial(&mut self, index: usize, state: &str) {
@@ -151,18 +149,12 @@ impl World {
     pub(super) fn spawn(&mut self, index: usize) {
         let Node { member, run: Run(program, flags), initial, .. } = &mut self.nodes[index];
         member.program = program.path();
-        member.flags = vec![
-            format!("--name={}", member.name),
-            format!("--data-dir={}", member.data_dir.display()),
-            format!("--listen-client-urls={}", member.client_url),
-            format!("--advertise-client-urls={}", member.client_url),
-            format!("--listen-peer-urls={}", member.peer_url),
-            format!("--initial-advertise-peer-urls={}", member.peer_url),
+        member.configure([
             format!("--election-timeout={ELECTION_TIMEOUT_MS}"),
             format!("--heartbeat-interval={}", ELECTION_TIMEOUT_MS / 10),
             // The check would add five seconds to each membership change.
             "--strict-reconfig-check=false".to_owned(),
-        ];
+        ]);
         if *program == Program::Quorate {
             // A start from the cache compares its index with that of the records.
             member.flags.push("--index-cache-min-bytes=0".to_owned());
@@ -326,10 +318,7 @@ impl World {
             let member = &self.nodes[index].member;
             let output = Command::new(tool("etcdutl").expect("found at the start"))
                 .args(["snapshot", "restore", &file, &self.initial_cluster()])
-                .arg(format!("--name={}", member.name))
-                .arg(format!("--data-dir={}", member.data_dir.display()))
-                .arg(format!("--initial-advertise-peer-urls={}", member.peer_url))
-                .arg(format!("--initial-cluster-token={token}"))
+                .args(member.restore_flags(token))
                 .output()
                 .expect("etcdutl starts");
             assert!(output.status.success(), "{output:?}");
@@ -481,11 +470,11 @@ impl World {
         voters.rotate_left(first % count);
         let (paused, minority) = voters.split_at(count.div_ceil(2));
         for index in paused {
-            pause(&self.nodes[*index].member);
+            self.nodes[*index].member.pause();
         }
         self.check_no_write(minority);
         for index in paused {
-            signal(&self.nodes[*index].member, "-CONT");
+            self.nodes[*index].member.resume();
         }
     }
 
@@ -516,10 +505,7 @@ impl World {
     /// Waits until a member has exited with an error, and returns its log.
     pub(super) fn failure(&mut self, index: usize) -> String {
         let member = &mut self.nodes[index].member;
-        let status = eventually("the exit of a member", PATIENCE, || {
-            member.exited().ok_or_else(|| "it runs".to_owned())
-        });
-        assert!(!status.success());
+        assert!(!member.wait_exit(PATIENCE).success());
         member.log_text()
     }
 
@@ -532,15 +518,7 @@ impl World {
         attempt: impl Fn(&World) -> Result<T, String>,
     ) -> T {
         eventually(what, PATIENCE, || {
-            for Node { member, run, .. } in &mut self.nodes {
-                if let Some(status) = member.exited() {
-                    panic!(
-                        "{} ({run:?}) exited with {status}:\n{}",
-                        member.name,
-                        member.log_text()
-                    );
-                }
-            }
+            self.nodes.iter_mut().for_each(|node| node.member.assert_no_exit());
             attempt(self)
         })
     }
@@ -621,25 +599,4 @@ fn peer_get(member: &Member, path: &str) -> Value {
         }
     };
     get().unwrap_or_default()
-}
-
-pub(super) fn signal(member: &Member, signal: &str) {
-    let pid = member.pid().expect("the process runs").to_string();
-    let status = Command::new("kill").args([signal, &pid]).status();
-    assert!(status.is_ok_and(|status| status.success()));
-}
-
-/// Returns when every thread has stopped.
-pub(super) fn pause(member: &Member) {
-    signal(member, "-STOP");
-    let threads = format!("/proc/{}/task", member.pid().expect("the process runs"));
-    eventually("a pause", PATIENCE, || {
-        for thread in std::fs::read_dir(&threads).expect("a child process").flatten() {
-            let status = std::fs::read_to_string(thread.path().join("status"));
-            if status.is_ok_and(|status| !status.contains("State:\tT")) {
-                return Err("a thread runs".to_owned());
-            }
-        }
-        Ok(())
-    });
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use testkit::{Cluster, Kind, Spec, eventually, report_skipped_test};
 
-use super::{MISSING, copy_dir, facts, move_to, set_flag};
+use super::{MISSING, copy_dir, facts, move_to};
 
 /// A leader without its followers has entries that cannot be committed. Both programs drop these
 /// entries, keep all other data, and remove the two other members. Each program continues with the
@@ -46,7 +46,7 @@ fn compare(cluster: &mut Cluster) {
             copy_dir(&original, &copy);
             move_to(member, &copy);
             member.kind = kind;
-            set_flag(member, "force-new-cluster", "true");
+            member.set_flag("force-new-cluster", "true");
             member.start();
             let found = facts(member);
             assert_eq!(found.0.as_array().map(Vec::len), Some(1), "{kind:?}");

@@ -6,7 +6,7 @@ use testkit::{Cluster, Kind, Member, Spec, eventually, report_skipped_test};
 
 use crate::load::{Acknowledged, Load, assert_holds};
 
-use super::{MISSING, copy_dir, facts, move_to, recover, set_flag, stderr, stdout};
+use super::{MISSING, copy_dir, facts, move_to, recover, stderr, stdout};
 
 /// Writes data, loses two of three disks, checks the errors and the backup copy, recovers a single
 /// member with all its data, and grows the cluster to three again.
@@ -116,7 +116,7 @@ fn a_surviving_member_is_recovered_and_two_new_members_join() {
             .map(|(_, member)| format!("{}={}", member.name, member.peer_url))
             .collect();
         let added = cluster.members.last_mut().expect("the member was added");
-        set_flag(added, "initial-cluster", &alive.join(","));
+        added.set_flag("initial-cluster", &alive.join(","));
         added.start();
     }
     for index in [survivor, 3, 4] {

@@ -6,7 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::{Cluster, Kind, Member, Release, Spec, eventually, ports, report_skipped_test, tool};
+use testkit::{
+    Cluster, Kind, Member, Release, Spec, eventually, initial_cluster, report_skipped_test, tool,
+};
 
 use super::{keys, write_history};
 
@@ -66,23 +68,10 @@ impl Store<'_> {
     /// `point` has the flags of a restore, and the keys that it must give.
     fn assert_restores(&self, point: &Value) {
         let dir = tempfile::tempdir().unwrap();
-        let [client, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", ports::free()));
-        let mut member =
-            Member::new(Kind::Quorate, "new", client.clone(), peer.clone(), dir.path());
-        member.flags = vec![
-            "--name=new".to_owned(),
-            format!("--data-dir={}", member.data_dir.display()),
-            format!("--initial-advertise-peer-urls={peer}"),
-            "--initial-cluster-token=new".to_owned(),
-        ];
+        let mut member = Member::local(Kind::Quorate, "new", "http", dir.path());
         let flags = point["flags"].as_array().unwrap().iter().filter_map(Value::as_str);
-        run(self.command("restore").args(&member.flags).args(flags));
-        member.flags.extend([
-            format!("--initial-cluster=new={peer}"),
-            format!("--listen-peer-urls={peer}"),
-            format!("--listen-client-urls={client}"),
-            format!("--advertise-client-urls={client}"),
-        ]);
+        run(self.command("restore").args(member.restore_flags("new")).args(flags));
+        member.configure([initial_cluster([&member]), "--initial-cluster-token=new".to_owned()]);
         member.start();
         let etcdctl = member.etcdctl();
         let found = keys(&etcdctl, 0);

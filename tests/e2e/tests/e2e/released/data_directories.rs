@@ -60,23 +60,16 @@ fn peer_url(number: usize) -> String {
 /// A member that was configured when the cluster had `size` members.
 fn member(number: usize, size: usize, dir: &Path) -> Member {
     let name = format!("m{number}");
-    let peer = peer_url(number);
     let client = format!("http://127.0.0.1:{}", ports::free());
-    let mut member = Member::new(Kind::Quorate, &name, client.clone(), peer.clone(), dir);
+    let mut member = Member::new(Kind::Quorate, &name, client, peer_url(number), dir);
     let initial: Vec<String> =
         (0..size).map(|index| format!("m{index}={}", peer_url(index))).collect();
-    member.flags = vec![
-        format!("--name={name}"),
-        format!("--data-dir={}", member.data_dir.display()),
-        format!("--listen-client-urls={client}"),
-        format!("--advertise-client-urls={client}"),
-        format!("--listen-peer-urls={peer}"),
-        format!("--initial-advertise-peer-urls={peer}"),
+    member.configure([
         format!("--initial-cluster={}", initial.join(",")),
         format!("--initial-cluster-state={}", if number < 2 { "new" } else { "existing" }),
         "--snapshot-count=25".to_owned(),
         "--snapshot-catchup-entries=5".to_owned(),
-    ];
+    ]);
     member
 }
 

@@ -10,7 +10,7 @@ use kubetest::process::{anonymous_memory, cpu};
 use testkit::Kind;
 
 use super::data::Data;
-use super::tool::{Process, Tool};
+use super::tool::{Tool, spawn};
 use crate::control::program;
 use crate::world::whole;
 
@@ -22,13 +22,13 @@ const MEMORY_KIB_MAX: u64 = 100 << 10;
 /// Runs a command and prints its figures. Returns its peak of anonymous memory in KiB.
 fn measure(name: &str, megabytes: f64, command: &mut Command) -> u64 {
     let start = Instant::now();
-    let mut process = Process::start(command.stdout(Stdio::null()).stderr(Stdio::null()));
-    let pid = process.0.id();
+    let mut process = spawn(command.stdout(Stdio::null()).stderr(Stdio::null()));
+    let pid = process.id();
     let mut peak = 0;
     loop {
         peak = peak.max(anonymous_memory(pid).unwrap_or_default());
         let cpu = cpu(pid);
-        if let Some(status) = process.0.try_wait().expect("the process exists") {
+        if let Some(status) = process.try_wait().expect("the process exists") {
             assert!(status.success(), "{command:?}");
             let speed = megabytes / start.elapsed().as_secs_f64();
             eprintln!("{name}: {speed:.0} MB/s, {cpu:.1} s of CPU, {} MiB", peak >> 10);
@@ -87,7 +87,7 @@ fn a_large_database_is_saved_and_restored_in_little_memory() {
     drop(dir);
 
     let interval = (!whole()).then_some("--interval-ms=100");
-    let _archiver = Process::start(tool.command("archive").args(interval).stderr(Stdio::null()));
+    let _archiver = spawn(tool.command("archive").args(interval).stderr(Stdio::null()));
     tool.until_archived();
     let lag = with_puts("with the archiver", &tool, || {
         let sample = |_| {

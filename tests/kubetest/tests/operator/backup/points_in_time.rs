@@ -9,12 +9,12 @@ use api::etcdserverpb::request_op::Request;
 use api::mvccpb::KeyValue;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
-use testkit::{Kind, Rng, eventually};
+use testkit::{Kind, Process, Rng, eventually};
 
 use super::assert_contains;
 use super::data::{Data, put};
 use super::s3::Fault;
-use super::tool::{Process, Tool, outcome, text};
+use super::tool::{Tool, outcome, spawn, text};
 use crate::cluster::STEP;
 use crate::world::whole;
 
@@ -22,7 +22,7 @@ impl Tool {
     pub(super) fn archiver(&self) -> Process {
         let log = File::create(self.s3.dir().join("archiver.log"))
             .expect("the test directory is writable");
-        Process::start(self.command("archive").arg("--interval-ms=100").stderr(log))
+        spawn(self.command("archive").arg("--interval-ms=100").stderr(log))
     }
 
     pub(super) fn archiver_log(&self) -> String {

@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use testkit::pki::{Authority, Request};
-use testkit::{eventually, ports, report_skipped_test, tool};
+use testkit::{Process, eventually, ports, report_skipped_test, tool};
 
 use super::rules::Front;
-use super::tool::Process;
+use super::tool::spawn;
 use crate::cluster::STEP;
 
 pub(super) const BUCKET: &str = "backups";
@@ -85,7 +85,7 @@ impl S3 {
             command.args(["--cert", files.cert(), "--key", files.key()]);
         }
         // Not every file system has extended attributes.
-        let server = Process::start(command.args(["posix", "--sidecar"]).args([metadata, objects]));
+        let server = spawn(command.args(["posix", "--sidecar"]).args([metadata, objects]));
         eventually("the S3 server", STEP, || {
             TcpStream::connect(&address).map_err(|error| error.to_string())
         });

@@ -13,7 +13,7 @@ use testkit::{Kind, Member, eventually, report_skipped_test};
 use super::assert_contains;
 use super::data::put;
 use super::s3::{BUCKET, CREDENTIALS, DOMAIN, Fault};
-use super::tool::{Process, Tool, outcome, text};
+use super::tool::{Tool, outcome, spawn, text};
 use crate::cluster::STEP;
 use crate::control::{Control, program, run};
 use crate::world::workspace;
@@ -230,17 +230,16 @@ fn a_late_upload_does_not_replace_the_snapshot_of_the_next_attempt() {
     };
     tool.data.fill(3);
     tool.s3.inject(Fault::Stall);
-    let mut late = Process::start(
-        tool.command("save").arg("--name=one").stdout(Stdio::null()).stderr(Stdio::piped()),
-    );
-    let mut log = BufReader::new(late.0.stderr.take().unwrap()).lines();
+    let mut late =
+        spawn(tool.command("save").arg("--name=one").stdout(Stdio::null()).stderr(Stdio::piped()));
+    let mut log = BufReader::new(late.stderr.take().unwrap()).lines();
     assert!(log.any(|line| line.unwrap().contains("uploading")));
 
     tool.data.put("a", "1");
     let direct = format!("--s3-endpoint={}", tool.s3.direct_url);
     let manifest = outcome(tool.command("save").args(["--name=one", &direct])).unwrap();
     tool.s3.inject(Fault::None);
-    assert!(late.0.wait().unwrap().success());
+    assert!(late.wait().unwrap().success());
     tool.assert_same_data(&tool.restore(&serde_json::from_str(&manifest).unwrap(), &[]));
     assert_eq!(tool.s3.files("snapshots").len(), 2);
 
@@ -308,14 +307,14 @@ fn a_web_identity_with_the_documented_permissions_replaces_the_credentials() {
     let page = fs::read_to_string(workspace().join("docs/backup.md")).unwrap();
     let row = page.lines().find(|line| line.starts_with("| permissions")).unwrap();
     let files = tool.s3.authority.issue(&Request::default());
-    let mut moto = Process::start(
+    let mut moto = spawn(
         Command::new(python)
             .arg(workspace().join("tests/tools/moto/serve.py"))
             .args([files.cert(), files.key(), BUCKET])
             .args(row.split('`').filter(|word| word.starts_with("s3:")))
             .stdout(Stdio::piped()),
     );
-    let mut lines = BufReader::new(moto.0.stdout.take().unwrap()).lines();
+    let mut lines = BufReader::new(moto.stdout.take().unwrap()).lines();
     let line = lines.next().expect("moto has started").unwrap();
     let (port, role) = line.split_once(' ').unwrap();
     tool.s3.url = format!("https://127.0.0.1:{port}");

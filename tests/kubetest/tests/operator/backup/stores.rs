@@ -12,7 +12,7 @@ use testkit::{Kind, eventually};
 use super::assert_contains;
 use super::rules::Provider;
 use super::s3::{BUCKET, Fault, Proxy, S3};
-use super::tool::{Process, Tool, outcome, text};
+use super::tool::{Tool, outcome, spawn, text};
 use crate::cluster::STEP;
 
 impl Tool {
@@ -152,7 +152,7 @@ fn a_member_that_does_not_answer_is_left_for_the_next() {
     stalling.inject(Fault::StallDownloads);
     let endpoints = format!("{},{},{member}", silent.local_addr().unwrap(), stalling.address);
     let mut archive = tool.command_at("archive", &endpoints);
-    let _archiver = Process::start(archive.arg("--interval-ms=100").stderr(Stdio::null()));
+    let _archiver = spawn(archive.arg("--interval-ms=100").stderr(Stdio::null()));
     let saved = tool.command_at("save", &endpoints).arg("--name=one").output().unwrap();
     let log = String::from_utf8_lossy(&saved.stderr);
     assert!(saved.status.success(), "{log}");

@@ -1,30 +1,18 @@
 //! Runs `quorate-backup` without Kubernetes, between one member and an S3 server.
 
 use std::cell::Cell;
-use std::process::{Child, Command};
+use std::process::Command;
 
 use serde_json::Value;
-use testkit::{Cluster, Kind, Member, Spec, ports};
+use testkit::{Cluster, Kind, Member, Process, Spec, initial_cluster};
 
 use super::data::Data;
 use super::s3::{BUCKET, CREDENTIALS, DOMAIN, S3};
 use crate::control::kill_with_thread;
 
-/// A process that is killed when this is dropped.
-pub(super) struct Process(pub Child);
-
-impl Process {
-    pub(super) fn start(command: &mut Command) -> Self {
-        Self(kill_with_thread(command).spawn().expect("the program can be started"))
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // The process may have exited.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Starts a process that ends with the test's thread at the latest.
+pub(super) fn spawn(command: &mut Command) -> Process {
+    Process::spawn(kill_with_thread(command))
 }
 
 /// Returns the output of a command, or the last line of its log if it exits with an error.
@@ -98,24 +86,11 @@ impl Tool {
     /// A member that is not started, and the command that restores its data.
     pub(super) fn prepare(&self, manifest: &Value) -> (Member, Command) {
         let name = format!("restored-{}", self.members.replace(self.members.get() + 1));
-        let [client, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", ports::free()));
-        let mut member =
-            Member::new(Kind::Quorate, &name, client.clone(), peer.clone(), self.cluster.dir());
-        member.flags = vec![
-            format!("--name={name}"),
-            format!("--data-dir={}", member.data_dir.display()),
-            format!("--initial-advertise-peer-urls={peer}"),
-            format!("--initial-cluster-token={name}"),
-        ];
+        let mut member = Member::local(Kind::Quorate, &name, "http", self.cluster.dir());
+        member.configure([initial_cluster([&member]), format!("--initial-cluster-token={name}")]);
         let mut command = self.command("restore");
-        command.args(&member.flags);
+        command.args(member.restore_flags(&name));
         command.args(["--snapshot", text(&manifest["key"]), "--sha256", text(&manifest["sha256"])]);
-        member.flags.extend([
-            format!("--initial-cluster={name}={peer}"),
-            format!("--listen-peer-urls={peer}"),
-            format!("--listen-client-urls={client}"),
-            format!("--advertise-client-urls={client}"),
-        ]);
         (member, command)
     }
 

@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::Service;
 use kube::Api;
 use serde_json::{Value, json};
 use testkit::pki::{Authority, Request};
-use testkit::{Etcdctl, Kind, Member, eventually, ports, tool};
+use testkit::{Etcdctl, Kind, Member, eventually, initial_cluster, ports, tool};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::PATIENCE;
@@ -118,16 +118,7 @@ impl Source {
             Access::Tls => {
                 let files = authority.issue(&Request::default());
                 let ca = authority.cert();
-                let cert = files.cert();
-                let key = files.key();
-                for port in ["", "peer-"] {
-                    pods.flags.extend([
-                        format!("--{port}trusted-ca-file={ca}"),
-                        format!("--{port}cert-file={cert}"),
-                        format!("--{port}key-file={key}"),
-                        format!("--{port}client-cert-auth"),
-                    ]);
-                }
+                pods.flags.extend(authority.mutual_tls_flags(&files));
                 let root = authority.issue(&Request {
                     file: "root",
                     common_name: "root",
@@ -140,9 +131,7 @@ impl Source {
             }
         }
         (0..replicas).for_each(|_| pods.add_machine());
-        let initial =
-            pods.members.iter().map(|member| format!("{}={}", member.name, member.peer_url));
-        let initial = format!("--initial-cluster={}", initial.collect::<Vec<_>>().join(","));
+        let initial = initial_cluster(&pods.members);
         (0..replicas).for_each(|index| pods.spawn(index, std::slice::from_ref(&initial)));
         pods.members.iter_mut().for_each(Member::wait_ready);
         if access != Access::Open {
@@ -255,15 +244,7 @@ impl Pods {
     /// Starts a process with these flags next to its own.
     pub(crate) fn spawn(&mut self, index: usize, flags: &[String]) {
         let member = &mut self.members[index];
-        let own = [
-            format!("--name={}", member.name),
-            format!("--data-dir={}", member.data_dir.display()),
-            format!("--listen-client-urls={}", member.client_url),
-            format!("--advertise-client-urls={}", member.client_url),
-            format!("--listen-peer-urls={}", member.peer_url),
-            format!("--initial-advertise-peer-urls={}", member.peer_url),
-        ];
-        member.flags = [&own, &self.flags[..], flags].concat();
+        member.configure(self.flags.iter().chain(flags));
         member.spawn();
     }
 
@@ -315,9 +296,8 @@ fn control(world: &World, namespace: &str, pods: &Mutex<Pods>) {
     };
     let mut pods = pods.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     for member in &mut pods.members {
-        if member.is_running() && member.exited().is_some() {
-            member.kill();
-        }
+        // Reaps a process that has exited, so that it is restarted below.
+        member.exited();
     }
     let addresses = world.kubelet.ready_addresses(namespace).into_iter();
     let own: Vec<String> = addresses.map(|host| format!("{}://{host}:2379", pods.scheme)).collect();

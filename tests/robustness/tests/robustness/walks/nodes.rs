@@ -7,9 +7,6 @@ use testkit::{Kind, Member, ports};
 
 use super::links::{Links, Proxy};
 
-/// The log message of a member that serves clients.
-const READY: &str = "ready to serve client requests";
-
 /// Allows several learners, so that not every second change fails with too many of them.
 pub(super) const LEARNERS_MAX: usize = 2;
 
@@ -64,24 +61,19 @@ impl Node {
         self.proxies.iter().any(|(other, _)| other == url)
     }
 
-    /// Starts the member. `initial` is `--initial-cluster`, `state` is `--initial-cluster-state`.
+    /// Starts the member. `initial` is the flag `--initial-cluster`, `state` is `new` or `existing`.
     pub(super) fn spawn(&mut self, initial: &str, state: &str, flags: &[String], links: &Links) {
         let member = &mut self.member;
-        member.flags = vec![
-            format!("--name={}", member.name),
-            format!("--data-dir={}", member.data_dir.display()),
-            format!("--listen-client-urls={}", member.client_url),
-            format!("--advertise-client-urls={}", member.client_url),
-            format!("--listen-peer-urls=http://{}", self.listen),
-            format!("--initial-advertise-peer-urls={}", member.peer_url),
-            format!("--initial-cluster={initial}"),
+        member.configure([
+            initial.to_owned(),
             format!("--initial-cluster-state={state}"),
             "--initial-cluster-token=walk".to_owned(),
             format!("--max-learners={LEARNERS_MAX}"),
             // Small, so that a member that missed some steps needs a snapshot.
             "--snapshot-count=300".to_owned(),
             "--snapshot-catchup-entries=100".to_owned(),
-        ];
+        ]);
+        member.set_flag("listen-peer-urls", &format!("http://{}", self.listen));
         member.flags.extend_from_slice(flags);
         member.spawn();
         self.ready = false;
@@ -91,7 +83,7 @@ impl Node {
     /// Updates `ready`.
     pub(super) fn update_ready(&mut self) {
         if self.member.is_running() && !self.ready {
-            self.ready = self.member.log_text().contains(READY);
+            self.ready = self.member.is_ready();
         }
     }
 

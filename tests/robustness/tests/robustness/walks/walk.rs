@@ -251,13 +251,9 @@ impl Walk {
         self.timeline.has_ended(node, now());
     }
 
-    /// The value of `--initial-cluster` for these members.
+    /// The flag `--initial-cluster` for these members.
     fn initial(&self, members: &[usize]) -> String {
-        let pair = |&node: &usize| {
-            let member = &self.nodes[node].member;
-            format!("{}={}", member.name, member.peer_url)
-        };
-        members.iter().map(pair).collect::<Vec<_>>().join(",")
+        testkit::initial_cluster(members.iter().map(|&node| &self.nodes[node].member))
     }
 
     /// All nodes that may be members now.
