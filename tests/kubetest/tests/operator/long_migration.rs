@@ -217,7 +217,8 @@ fn an_api_server_on_the_source_keeps_serving() {
         return;
     };
     let dir = cluster.world().dir().join(format!("api-{}", cluster.ns.name));
-    let servers = format!("--etcd-servers={}", source.service_url());
+    let proxy = source.start_service();
+    let servers = format!("--etcd-servers=http://{}", proxy.address());
     let mut api = Control::start_api_server(&dir, vec![servers]);
     api.kubectl(&["create", "namespace", "writes"]).unwrap();
     let mut load = std::process::Command::new(program("kubeload"));

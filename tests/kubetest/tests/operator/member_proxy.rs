@@ -30,6 +30,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::{Api, Client, api::ListParams};
+use testkit::proxy::Connection;
 use tokio::net::{TcpListener, TcpStream};
 use tonic::transport::{Channel, Endpoint};
 
@@ -217,8 +218,8 @@ impl Shared {
     /// Returns the operator whose process has the other end of a connection open.
     fn caller(&self, from: SocketAddr, to: SocketAddr) -> Option<(u32, Arc<Gate>)> {
         let gates = self.gates.lock().expect("the mutex is not poisoned").clone();
-        let socket = format!("socket:[{}]", inode(from, to)?);
-        gates.into_iter().find(|(process, _)| has_open(*process, &socket))
+        let process = Connection { client: from, proxy: to }.opened_by(gates.keys().copied())?;
+        Some((process, Arc::clone(&gates[&process])))
     }
 
     async fn forward(
@@ -386,35 +387,4 @@ fn unavailable() -> ProxyResponse {
     let closed = HeaderValue::from_static("the proxy is closed");
     headers.insert("grpc-message", closed);
     response
-}
-
-/// The inode of the local socket from which a connection comes.
-fn inode(from: SocketAddr, to: SocketAddr) -> Option<String> {
-    let from = hexadecimal(from)?;
-    let to = hexadecimal(to)?;
-    let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
-    table.lines().find_map(|line| {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let matches = words.get(1) == Some(&from.as_str()) && words.get(2) == Some(&to.as_str());
-        matches.then(|| words.get(9).map(|inode| (*inode).to_owned()))?
-    })
-}
-
-/// The format of /proc/net/tcp: the address as one number in native byte order, and the port.
-fn hexadecimal(address: SocketAddr) -> Option<String> {
-    let SocketAddr::V4(address) = address else {
-        return None;
-    };
-    let number = u32::from_ne_bytes(address.ip().octets());
-    Some(format!("{number:08X}:{:04X}", address.port()))
-}
-
-fn has_open(process: u32, socket: &str) -> bool {
-    let Ok(descriptors) = std::fs::read_dir(format!("/proc/{process}/fd")) else {
-        return false;
-    };
-    descriptors
-        .flatten()
-        .filter_map(|entry| std::fs::read_link(entry.path()).ok())
-        .any(|link| link.as_os_str() == socket)
 }

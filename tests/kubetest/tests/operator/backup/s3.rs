@@ -5,16 +5,14 @@
 //! ```
 
 use std::fs;
-use std::io::{self, Read as _, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use tempfile::TempDir;
 use testkit::pki::{Authority, Request};
+use testkit::proxy::{ANY_PORT, Chunk, Direction, Proxy, Route, Verdict};
 use testkit::{Process, eventually, ports, report_skipped_test, tool};
 
 use super::rules::Front;
@@ -29,6 +27,9 @@ pub(super) const CREDENTIALS: [(&str, &str); 2] =
 
 /// The position in a connection at which faults of large objects happen.
 const MIDDLE: usize = 1 << 20;
+
+const DISK_FULL: &[u8] =
+    b"HTTP/1.1 507 Insufficient Storage\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -55,7 +56,7 @@ pub(super) struct S3 {
     pub direct_url: String,
     pub authority: Authority,
     pub front: Front,
-    proxy: Proxy,
+    proxy: FaultyLink,
     _server: Process,
     dir: TempDir,
 }
@@ -90,12 +91,12 @@ impl S3 {
             TcpStream::connect(&address).map_err(|error| error.to_string())
         });
         let front = Front::start(address.clone(), dir.path().join("objects").join(BUCKET));
-        let proxy = Proxy::start(match scheme {
+        let proxy = FaultyLink::start(match scheme {
             "http" => front.address.clone(),
             _ => address.clone(),
         });
         Some(Self {
-            url: format!("{scheme}://{}", proxy.address),
+            url: format!("{scheme}://{}", proxy.address()),
             direct_url: format!("{scheme}://{address}"),
             authority,
             front,
@@ -131,110 +132,75 @@ impl S3 {
     }
 }
 
-/// A TCP proxy for a store or a member.
-pub(super) struct Proxy {
-    pub address: String,
-    faults: Arc<Faults>,
+/// A proxy with a [`Fault`], in front of a store or a member.
+pub(super) struct FaultyLink {
+    proxy: Proxy,
+    fault: Arc<Mutex<Fault>>,
 }
 
-struct Faults {
-    current: Mutex<Fault>,
-    stalled_connections: AtomicUsize,
-}
-
-impl Proxy {
+impl FaultyLink {
     pub(super) fn start(server: String) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-        let address = listener.local_addr().expect("it is bound").to_string();
-        let faults = Arc::new(Faults {
-            current: Mutex::new(Fault::None),
-            stalled_connections: AtomicUsize::new(0),
+        let fault = Arc::new(Mutex::new(Fault::None));
+        let shared = Arc::clone(&fault);
+        let proxy = Proxy::start(ANY_PORT, move |_| {
+            let fault = Arc::clone(&shared);
+            Some(Route::filtered(&server, move |chunk| {
+                fault.lock().expect("the mutex is not poisoned").apply(chunk)
+            }))
         });
-        let shared = Arc::clone(&faults);
-        std::thread::spawn(move || proxy(&listener, &server, &shared));
-        Self { address, faults }
+        Self { proxy, fault }
+    }
+
+    pub(super) fn address(&self) -> String {
+        self.proxy.address().to_string()
     }
 
     /// Returns the previous fault.
     pub(super) fn inject(&self, fault: Fault) -> Fault {
-        let current = self.faults.current.lock();
-        std::mem::replace(&mut current.expect("the mutex is not poisoned"), fault)
+        std::mem::replace(&mut self.fault.lock().expect("the mutex is not poisoned"), fault)
     }
 
     pub(super) fn until_stalled(&self) {
         eventually("a stalled connection", STEP, || {
-            let count = self.faults.stalled_connections.load(Ordering::Relaxed);
-            (count > 0).then_some(()).ok_or_else(String::new)
+            (self.proxy.held() > 0).then_some(()).ok_or_else(String::new)
         });
     }
 }
 
-fn proxy(listener: &TcpListener, address: &str, fault: &Arc<Faults>) -> io::Result<()> {
-    loop {
-        let client = listener.accept()?.0;
-        let server = TcpStream::connect(address)?;
-        for (from, to, is_request) in [(&client, &server, true), (&server, &client, false)] {
-            let from = from.try_clone()?;
-            let to = to.try_clone()?;
-            let fault = Arc::clone(fault);
-            to.set_nodelay(true)?;
-            std::thread::spawn(move || {
-                // Either side may have closed its connection.
-                let _ = forward(&from, &to, is_request, &fault);
-                let _ = to.shutdown(Shutdown::Both);
-            });
-        }
-    }
-}
-
-fn forward(
-    mut from: &TcpStream,
-    mut to: &TcpStream,
-    is_request: bool,
-    faults: &Faults,
-) -> io::Result<()> {
-    const DATE: &[u8] = b"x-amz-date: ";
-    let fault = || faults.current.lock().expect("the mutex is not poisoned");
-    let mut buffer = vec![0; 64 << 10];
-    let mut total = 0;
-    loop {
-        let read = from.read(&mut buffer)?;
-        let bytes = &mut buffer[..read];
-        let is_middle = (total..total + read).contains(&MIDDLE);
-        total += read;
-        match (&mut *fault(), is_request) {
-            _ if read == 0 => return Ok(()),
-            (Fault::CutUploads(left), true) | (Fault::CutDownloads(left), false)
+impl Fault {
+    fn apply(&mut self, chunk: &mut Chunk<'_>) -> Verdict {
+        use Direction::{ToClient, ToServer};
+        const DATE: &[u8] = b"x-amz-date: ";
+        let bytes = &mut *chunk.bytes;
+        let is_middle = (chunk.offset..chunk.offset + bytes.len()).contains(&MIDDLE);
+        match (self, chunk.direction) {
+            (Fault::CutUploads(left), ToServer) | (Fault::CutDownloads(left), ToClient)
                 if is_middle && *left > 0 =>
             {
                 *left -= 1;
-                return from.shutdown(Shutdown::Both);
+                Verdict::Close
             }
-            (Fault::BreakDownloads, false) if is_middle || bytes.starts_with(b"HTTP/1.1 206") => {
-                return from.shutdown(Shutdown::Both);
+            (Fault::BreakDownloads, ToClient)
+                if is_middle || bytes.starts_with(b"HTTP/1.1 206") =>
+            {
+                Verdict::Close
             }
-            (Fault::Flip, false) if is_middle => bytes[0] ^= 1,
-            (Fault::Skew, true) => {
+            (Fault::Stall, ToServer) | (Fault::StallDownloads, ToClient) if is_middle => {
+                Verdict::Hold
+            }
+            (Fault::Full, ToServer) if bytes.starts_with(b"PUT ") => Verdict::Reply(DISK_FULL),
+            (Fault::Flip, ToClient) if is_middle => {
+                bytes[0] ^= 1;
+                Verdict::Forward
+            }
+            (Fault::Skew, ToServer) => {
                 if let Some(at) = bytes.windows(DATE.len()).position(|part| part == DATE) {
                     let tens_of_hours = &mut bytes[at + DATE.len() + "20261224T".len()];
                     *tens_of_hours = if *tens_of_hours == b'0' { b'1' } else { b'0' };
                 }
+                Verdict::Forward
             }
-            (Fault::Full, true) if bytes.starts_with(b"PUT ") => break,
-            _ => {}
+            _ => Verdict::Forward,
         }
-        let stall = if is_request { Fault::Stall } else { Fault::StallDownloads };
-        if is_middle && *fault() == stall {
-            faults.stalled_connections.fetch_add(1, Ordering::Relaxed);
-            while *fault() == stall {
-                std::thread::sleep(Duration::from_millis(20));
-            }
-            faults.stalled_connections.fetch_sub(1, Ordering::Relaxed);
-        }
-        to.write_all(bytes)?;
     }
-    from.write_all(
-        b"HTTP/1.1 507 Insufficient Storage\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
-    )?;
-    io::copy(&mut from, &mut io::sink()).map(|_| ())
 }

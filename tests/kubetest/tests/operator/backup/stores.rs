@@ -11,7 +11,7 @@ use testkit::{Kind, eventually};
 
 use super::assert_contains;
 use super::rules::Provider;
-use super::s3::{BUCKET, Fault, Proxy, S3};
+use super::s3::{BUCKET, Fault, FaultyLink, S3};
 use super::tool::{Tool, outcome, spawn, text};
 use crate::cluster::STEP;
 
@@ -116,12 +116,12 @@ fn a_compaction_during_the_snapshot_does_not_discard_it() {
             return;
         };
         tool.data.fill(2);
-        let proxy = Proxy::start(tool.cluster.members[0].endpoint());
+        let proxy = FaultyLink::start(tool.cluster.members[0].endpoint());
         // The revision of the compaction, relative to that of the snapshot.
         for (offset, expected) in [(-1, "HashKV"), (0, ""), (1, "Checksum")] {
             let revision = (0..3).map(|_| tool.data.put("a", "1")).max().unwrap();
             proxy.inject(Fault::StallDownloads);
-            let mut save = tool.command_at("save", &proxy.address);
+            let mut save = tool.command_at("save", &proxy.address());
             let manifest = std::thread::scope(|scope| {
                 let saving = scope.spawn(|| outcome(save.arg(format!("--name=at{offset}"))));
                 proxy.until_stalled();
@@ -148,9 +148,9 @@ fn a_member_that_does_not_answer_is_left_for_the_next() {
     let member = tool.cluster.members[0].endpoint();
     // One never answers, and one stops in the middle of the snapshot or of the keys.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let stalling = Proxy::start(member.clone());
+    let stalling = FaultyLink::start(member.clone());
     stalling.inject(Fault::StallDownloads);
-    let endpoints = format!("{},{},{member}", silent.local_addr().unwrap(), stalling.address);
+    let endpoints = format!("{},{},{member}", silent.local_addr().unwrap(), stalling.address());
     let mut archive = tool.command_at("archive", &endpoints);
     let _archiver = spawn(archive.arg("--interval-ms=100").stderr(Stdio::null()));
     let saved = tool.command_at("save", &endpoints).arg("--name=one").output().unwrap();

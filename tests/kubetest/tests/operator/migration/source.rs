@@ -15,8 +15,8 @@ use k8s_openapi::api::core::v1::Service;
 use kube::Api;
 use serde_json::{Value, json};
 use testkit::pki::{Authority, Request};
+use testkit::proxy::{ANY_PORT, Proxy, Route};
 use testkit::{Etcdctl, Kind, Member, eventually, initial_cluster, ports, tool};
-use tokio::net::{TcpListener, TcpStream};
 
 use super::PATIENCE;
 use super::clients::{Clients, Dialer, Load};
@@ -187,26 +187,15 @@ impl Source {
         clients
     }
 
-    /// Returns an address that, like that of the Service, leads each connection to a selected member.
-    pub(crate) fn service_url(&self) -> String {
-        let listener = super::runtime().block_on(TcpListener::bind("127.0.0.1:0"));
-        let listener = listener.unwrap();
+    /// Starts a proxy that, like the Service, leads each connection to a selected member.
+    pub(crate) fn start_service(&self) -> Proxy {
         let selected = Arc::clone(&self.pods().selected);
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        super::runtime().spawn(async move {
-            for turn in 0.. {
-                let (mut client, _) = listener.accept().await.unwrap();
-                let urls = selected.lock().unwrap().clone();
-                tokio::spawn(async move {
-                    let url = urls.get(turn % urls.len().max(1))?;
-                    let mut member = TcpStream::connect(url.split_once("://")?.1).await.ok()?;
-                    let _ = (client.set_nodelay(true), member.set_nodelay(true));
-                    let copied = tokio::io::copy_bidirectional(&mut client, &mut member);
-                    copied.await.ok()
-                });
-            }
-        });
-        url
+        let mut turns = 0..;
+        Proxy::start(ANY_PORT, move |_| {
+            let urls = selected.lock().unwrap();
+            let url = urls.get(turns.next()? % urls.len().max(1))?;
+            Some(Route::to(url.split_once("://")?.1))
+        })
     }
 
     /// The sorted names in the member list of the source's own processes.

@@ -5,17 +5,11 @@
 //! their bytes do not identify them. Therefore [`Links`] looks up in `/proc` which process has
 //! opened a connection.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, SocketAddrV4};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OnceCell, watch};
-use tokio::task::{JoinHandle, JoinSet};
-
-use crate::clients::runtime;
+use testkit::proxy::{Connection, Proxy, Route, Verdict};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cut {
@@ -33,23 +27,14 @@ type Cuts = BTreeMap<Link, Cut>;
 
 /// All links of one cluster.
 pub(super) struct Links {
-    cuts: watch::Sender<Cuts>,
+    cuts: Mutex<Cuts>,
     /// The node of each process ID.
     processes: Mutex<BTreeMap<u32, usize>>,
 }
 
-/// The advertised peer address of a node. Closes with its connections when dropped.
-pub(super) struct Proxy(JoinHandle<()>);
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
 impl Links {
     pub(super) fn new() -> Arc<Links> {
-        Arc::new(Links { cuts: watch::Sender::new(Cuts::new()), processes: Mutex::default() })
+        Arc::new(Links { cuts: Mutex::default(), processes: Mutex::default() })
     }
 
     /// Registers the process that a node runs now.
@@ -61,164 +46,57 @@ impl Links {
 
     /// Forwards connections to `at`, an advertised address of `node`, to its listen address `to`.
     pub(super) fn proxy(self: &Arc<Self>, node: usize, at: &str, to: &str) -> Proxy {
-        let listener = runtime()
-            .block_on(TcpListener::bind(at))
-            .unwrap_or_else(|error| panic!("cannot listen on {at}: {error}"));
-        let links = self.clone();
+        let links = Arc::clone(self);
         let to = to.to_owned();
-        Proxy(runtime().spawn(async move {
-            let mut connections = JoinSet::new();
-            loop {
-                let Ok((stream, client)) = listener.accept().await else {
-                    return;
-                };
-                connections.spawn(links.clone().serve(stream, client, node, to.clone()));
-                while connections.try_join_next().is_some() {}
-            }
-        }))
+        Proxy::start(at, move |connection| Some(Arc::clone(&links).route(connection, node, &to)))
     }
 
     pub(super) fn cut(&self, a: usize, b: usize, cut: Cut) {
-        self.cuts.send_modify(|cuts| _ = cuts.insert(link(a, b), cut));
+        self.cuts().insert(link(a, b), cut);
     }
 
     /// Heals all links, and returns those that were cut.
     pub(super) fn heal(&self) -> Vec<Link> {
-        let mut healed = Vec::new();
-        self.cuts.send_modify(|cuts| healed = std::mem::take(cuts).into_keys().collect());
-        healed
+        std::mem::take(&mut *self.cuts()).into_keys().collect()
     }
 
     pub(super) fn is_cut(&self, a: usize, b: usize) -> bool {
-        self.cuts.borrow().contains_key(&link(a, b))
+        self.cuts().contains_key(&link(a, b))
     }
 
-    async fn serve(
-        self: Arc<Self>,
-        client_stream: TcpStream,
-        client: SocketAddr,
-        node: usize,
-        to: String,
-    ) {
-        let (SocketAddr::V4(client), Ok(SocketAddr::V4(server))) =
-            (client, client_stream.local_addr())
-        else {
-            return;
-        };
-        let connection =
-            Arc::new(Connection { links: self, node, client, server, source: OnceCell::new() });
-        let mut cuts = connection.links.cuts.subscribe();
-        if !connection.is_open(&mut cuts).await {
-            return;
-        }
-        let Ok(member_stream) = TcpStream::connect(to).await else {
-            return;
-        };
-        let _ = (client_stream.set_nodelay(true), member_stream.set_nodelay(true));
-        let (from_client, to_client) = client_stream.into_split();
-        let (from_member, to_member) = member_stream.into_split();
-        tokio::select! {
-            () = connection.forward(from_client, to_member, cuts.clone()) => {}
-            () = connection.forward(from_member, to_client, cuts) => {}
-        }
+    fn route(self: Arc<Self>, connection: Connection, node: usize, to: &str) -> Route {
+        // The lookup is expensive, so it is done only once a link of this node is cut.
+        let source = OnceCell::new();
+        Route::filtered(to, move |_| {
+            if !self.cuts().keys().any(|&(a, b)| a == node || b == node) {
+                return Verdict::Forward;
+            }
+            // A peer that has exited needs no connection.
+            let Some(source) = *source.get_or_init(|| self.source(connection)) else {
+                return Verdict::Close;
+            };
+            match self.cuts().get(&link(source, node)) {
+                None => Verdict::Forward,
+                Some(Cut::Silent) => Verdict::Hold,
+                Some(Cut::Reset) => Verdict::Close,
+            }
+        })
     }
 
-    /// The node that opened the connection from `client` to `server`.
-    fn source(&self, client: SocketAddrV4, server: SocketAddrV4) -> Option<usize> {
-        let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
-        let client = hexadecimal(client);
-        let server = hexadecimal(server);
-        let inode = table.lines().find_map(|line| {
-            let mut words = line.split_whitespace().skip(1);
-            let endpoints = (words.next()?, words.next()?);
-            (endpoints == (&client, &server)).then(|| words.nth(6)).flatten()
-        })?;
-        let socket = format!("socket:[{inode}]");
+    /// The node that opened a connection.
+    fn source(&self, connection: Connection) -> Option<usize> {
         let processes = self.processes.lock().expect("not poisoned").clone();
-        let has_open = |process: &u32| {
-            let descriptors = std::fs::read_dir(format!("/proc/{process}/fd"));
-            descriptors.into_iter().flatten().flatten().any(|entry| {
-                std::fs::read_link(entry.path()).is_ok_and(|to| to.as_os_str() == socket.as_str())
-            })
-        };
-        processes.into_iter().find_map(|(process, node)| has_open(&process).then_some(node))
+        let process = connection.opened_by(processes.keys().copied())?;
+        Some(processes[&process])
+    }
+
+    fn cuts(&self) -> MutexGuard<'_, Cuts> {
+        self.cuts.lock().expect("not poisoned")
     }
 }
 
 fn link(a: usize, b: usize) -> Link {
     (a.min(b), a.max(b))
-}
-
-/// The format of an address in `/proc/net/tcp`.
-fn hexadecimal(address: SocketAddrV4) -> String {
-    let ip = u32::from_le_bytes(address.ip().octets());
-    format!("{ip:08X}:{:04X}", address.port())
-}
-
-/// A connection through a proxy.
-struct Connection {
-    links: Arc<Links>,
-    node: usize,
-    client: SocketAddrV4,
-    server: SocketAddrV4,
-    /// The node at the other end. The lookup is expensive, so it is done only once a link of this
-    /// node is cut.
-    source: OnceCell<Option<usize>>,
-}
-
-impl Connection {
-    /// Waits while the link is cut with `Silent`. Returns false if the connection must be closed.
-    async fn is_open(&self, cuts: &mut watch::Receiver<Cuts>) -> bool {
-        loop {
-            let is_relevant = |&(a, b): &Link| a == self.node || b == self.node;
-            if !cuts.borrow_and_update().keys().any(is_relevant) {
-                return true;
-            }
-            // A peer that has exited needs no connection.
-            let Some(source) = self.source().await else {
-                return false;
-            };
-            let cut = cuts.borrow_and_update().get(&link(source, self.node)).copied();
-            match cut {
-                None => return true,
-                Some(Cut::Reset) => return false,
-                Some(Cut::Silent) if cuts.changed().await.is_err() => return false,
-                Some(Cut::Silent) => {}
-            }
-        }
-    }
-
-    async fn source(&self) -> Option<usize> {
-        let find_source = || async {
-            let links = self.links.clone();
-            let client = self.client;
-            let server = self.server;
-            let found = tokio::task::spawn_blocking(move || links.source(client, server));
-            found.await.ok().flatten()
-        };
-        *self.source.get_or_init(find_source).await
-    }
-
-    async fn forward(
-        &self,
-        mut from: OwnedReadHalf,
-        mut to: OwnedWriteHalf,
-        mut cuts: watch::Receiver<Cuts>,
-    ) {
-        let mut buffer = vec![0; 64 * 1024];
-        while self.is_open(&mut cuts).await {
-            let length = tokio::select! {
-                length = from.read(&mut buffer) => length.unwrap_or(0),
-                _ = cuts.changed() => continue,
-            };
-            if length == 0 || !self.is_open(&mut cuts).await {
-                return;
-            }
-            if to.write_all(&buffer[..length]).await.is_err() {
-                return;
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use testkit::proxy::Proxy;
 use testkit::{Kind, Member, ports};
 
-use super::links::{Links, Proxy};
+use super::links::Links;
 
 /// Allows several learners, so that not every second change fails with too many of them.
 pub(super) const LEARNERS_MAX: usize = 2;
