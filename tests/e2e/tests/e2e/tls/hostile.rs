@@ -98,7 +98,7 @@ fn ten_thousand_half_handshakes_on_each_port_disturb_nobody() {
     let Some(mut cluster) = Cluster::prepare(&Spec::of(Kind::Quorate, 3)) else {
         return report_skipped_test("half_handshakes", MISSING);
     };
-    platform::raise_open_files().expect("the limit of open files is known");
+    platform::raise_open_files();
     let flags = [pki.client_port(), pki.peer_port()].concat();
     secure(&mut cluster, false, &flags);
     let monitors = [(); 3].map(|()| format!("127.0.0.1:{}", ports::free()));
