@@ -37,7 +37,10 @@ fn a_migration_that_a_release_has_begun_is_completed() {
     cluster.patch(&json!({"migration": {"until": "Replaced"}}));
     until_phase(&cluster, "Replaced");
     cluster.until_ready(1, PATIENCE);
-    assert_eq!(cluster.members(), ["q-0"]);
+    // The last Pod of etcd stops next to two new voters. Their leader stays, which may be either.
+    let members = cluster.members();
+    assert!(members == ["q-0"] || members == ["q-1"], "{members:?}");
+    assert_eq!(operator.created_pods(), ["q-1"], "the learner of the release is kept");
     assert!(is_taken(&service(&cluster)));
     let version = get(&cluster.endpoints()[0], "/version");
     assert!(version.contains(r#""etcdcluster":"3.5.0""#), "{version}");
