@@ -1,5 +1,6 @@
 //! Runs other programs and reports which one failed.
 
+use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::process::{Command, Stdio};
 use std::time::Instant;
@@ -8,7 +9,18 @@ use crate::{Result, paths};
 
 /// The cargo that runs this program, in the workspace directory; with `--locked` in CI.
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    let mut command = in_workspace(&std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.args(arguments.first());
+    if in_ci() && arguments.first() != Some(&"fmt") {
+        command.arg("--locked");
+    }
+    command.args(arguments.iter().skip(1));
+    command
+}
+
+/// A program that runs in the workspace directory, as it would from the command line.
+pub(crate) fn in_workspace(program: &OsStr) -> Command {
+    let mut command = Command::new(program);
     // `cargo run` sets these variables. Build scripts that read them, such as ring's, would run
     // again whenever a build from here follows one from the command line.
     for (name, _) in std::env::vars_os() {
@@ -17,11 +29,7 @@ pub(crate) fn cargo(arguments: &[&str]) -> Command {
             command.env_remove(name);
         }
     }
-    command.current_dir(paths::workspace()).args(arguments.first());
-    if in_ci() && arguments.first() != Some(&"fmt") {
-        command.arg("--locked");
-    }
-    command.args(arguments.iter().skip(1));
+    command.current_dir(paths::workspace());
     command
 }
 

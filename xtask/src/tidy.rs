@@ -6,7 +6,6 @@
 mod circles;
 mod crates;
 mod deny;
-mod dependencies;
 mod doc_comments;
 mod examples;
 mod files;
@@ -29,7 +28,6 @@ use graph::Graph;
 /// `cargo xtask tidy`
 pub(crate) fn command() -> Result<()> {
     let graph = Graph::read()?;
-    let deny = deny::read()?;
     let texts = files::all()?;
     let mut problems = Vec::new();
     problems.extend(crates::edges_match(&graph));
@@ -39,8 +37,7 @@ pub(crate) fn command() -> Result<()> {
     problems.extend(circles::check(&texts, &graph.roots));
     problems.extend(statics::check(&texts));
     problems.extend(crates::manifests(&graph));
-    problems.extend(dependencies::origins(&graph, &deny));
-    problems.extend(dependencies::versions(&graph, &deny));
+    problems.extend(deny::check(suites::all_or_fail()));
     problems.extend(links::check(&texts));
     problems.extend(pages::check(&texts));
     problems.extend(linters::check(&texts, suites::all_or_fail()));

@@ -95,8 +95,6 @@ mod tests {
         for (name, parent) in [("sim", "tests"), ("testplatform", "tests"), ("wal", "node")] {
             graph.packages.push(Package {
                 name: name.to_owned(),
-                version: "0.1.0".to_owned(),
-                license: "Apache-2.0".to_owned(),
                 source: None,
                 may_be_published: false,
                 folder: format!("/tests/quorate/{parent}/{name}"),

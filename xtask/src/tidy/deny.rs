@@ -1,106 +1,36 @@
-//! Reads the allowed licences and the allowed duplicate versions from `deny.toml`, for `tidy`.
+//! Runs cargo-deny, which checks the licences, sources and versions of dependencies (`deny.toml`).
 //!
-//! cargo-deny reads the same file and checks more (advisories, yanked versions), but needs the
-//! network and must be installed. This is not a TOML parser: it reads two lists with one entry per
-//! line.
+//! Advisories are left out: their database changes, so a commit could fail that passed before.
 
-use std::fs;
+use std::path::PathBuf;
 
-use crate::{Result, paths};
+use crate::{Result, install, steps};
 
-pub(crate) struct Deny {
-    /// SPDX identifiers.
-    pub(crate) licenses: Vec<String>,
-    pub(crate) duplicates: Vec<Duplicate>,
-}
+const PROGRAM: &str = "cargo-deny";
 
-/// An older version of a crate that is allowed in addition to a newer one.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Duplicate {
-    pub(crate) name: String,
-    /// A prefix of the version: `1.3` matches all of 1.3.x.
-    version: String,
-}
-
-impl Duplicate {
-    pub(crate) fn covers(&self, name: &str, version: &str) -> bool {
-        let rest = version.strip_prefix(&self.version);
-        self.name == name && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-    }
-}
-
-impl std::fmt::Display for Duplicate {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}@{}", self.name, self.version)
-    }
-}
-
-pub(crate) fn read() -> Result<Deny> {
-    let file = paths::workspace().join("deny.toml");
-    let text = fs::read_to_string(&file)
-        .map_err(|error| format!("cannot read {}: {error}", file.display()))?;
-    parse(&text)
-}
-
-pub(crate) fn parse(text: &str) -> Result<Deny> {
-    let licenses = entries(text, "allow = [")
-        // `tidy` treats a licence with an exception as one token.
-        .map(|line| quoted(line).unwrap_or_default().replace(" WITH ", "-WITH-"))
-        .collect();
-    let duplicate = |line: &str| -> Result<Duplicate> {
-        let spec = quoted(line).unwrap_or_default();
-        let (name, version) = spec
-            .split_once('@')
-            .ok_or_else(|| format!("deny.toml: expected crate = \"name@version\" in {line:?}"))?;
-        if !line.contains("reason = \"") {
-            return Err(format!("deny.toml: {spec} has no reason"));
+/// Returns its findings. If it cannot be installed, that is a problem only if `all_or_fail`.
+pub(super) fn check(all_or_fail: bool) -> Option<String> {
+    let program = match program() {
+        Ok(program) => program,
+        Err(reason) if all_or_fail => {
+            return Some(format!("QUORATE_TESTS=all is set, but {reason}"));
         }
-        Ok(Duplicate { name: name.into(), version: version.into() })
+        Err(reason) => {
+            println!("tidy: skipped: {reason}");
+            return None;
+        }
     };
-    Ok(Deny {
-        licenses,
-        duplicates: entries(text, "skip = [").map(duplicate).collect::<Result<_>>()?,
+    let mut deny = steps::in_workspace(program.as_os_str());
+    deny.args(["--locked", "check", "licenses", "sources", "bans"]);
+    // An exception for a version that is no longer used is an error too.
+    deny.arg("--deny=unmatched-skip");
+    steps::output(&mut deny).err()
+}
+
+/// The program on `PATH`, or else conda-forge's: a build from the source takes minutes.
+fn program() -> Result<PathBuf> {
+    let installed = || Ok(install::conda(PROGRAM)?.join("bin").join(PROGRAM));
+    install::on_path(PROGRAM).map_or_else(installed, Ok).map_err(|error: String| {
+        format!("dependencies are not checked: {error}; or run `cargo install --locked {PROGRAM}`")
     })
-}
-
-/// The lines between `opening` and a line with the closing bracket, without comments.
-fn entries<'a>(text: &'a str, opening: &'a str) -> impl Iterator<Item = &'a str> {
-    text.lines()
-        .map(str::trim)
-        .skip_while(move |line| *line != opening)
-        .skip(1)
-        .take_while(|line| *line != "]")
-        .filter(|line| !line.is_empty() && !line.starts_with('#'))
-}
-
-fn quoted(line: &str) -> Option<&str> {
-    line.split('"').nth(1)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn both_lists_are_read() {
-        let deny = parse(
-            "[licenses]\nallow = [\n  \"MIT\",\n  # why\n  \"Zlib\",\n]\n[bans]\nskip = [\n  { crate = \"syn@2\", reason = \"x\" },\n]\n",
-        )
-        .expect("the text is valid");
-        assert_eq!(deny.licenses, ["MIT", "Zlib"]);
-        assert!(deny.duplicates[0].covers("syn", "2.0.119"));
-        assert!(!deny.duplicates[0].covers("syn", "20.1.0"));
-        assert!(!deny.duplicates[0].covers("quote", "2.0.1"));
-    }
-
-    #[test]
-    fn a_duplicate_version_needs_a_reason() {
-        assert!(parse("skip = [\n{ crate = \"syn@2\" },\n]\n").is_err());
-    }
-
-    #[test]
-    fn the_committed_file_is_read() {
-        let deny = read().expect("deny.toml is valid");
-        assert!(deny.licenses.iter().any(|licence| licence == "Apache-2.0"));
-    }
 }

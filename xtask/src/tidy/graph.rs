@@ -20,8 +20,6 @@ pub(super) struct Graph {
 
 pub(super) struct Package {
     pub(super) name: String,
-    pub(super) version: String,
-    pub(super) license: String,
     /// The registry or repository; `None` for crates of the workspace.
     pub(super) source: Option<String>,
     pub(super) may_be_published: bool,
@@ -62,8 +60,6 @@ impl Graph {
             names.insert(text(&package["id"]), text(&package["name"]));
             packages.push(Package {
                 name: text(&package["name"]),
-                version: text(&package["version"]),
-                license: text(&package["license"]),
                 source: package["source"].as_str().map(str::to_owned),
                 may_be_published: package["publish"] != serde_json::json!([]),
                 folder: text(&package["manifest_path"]).trim_end_matches("/Cargo.toml").to_owned(),
