@@ -1,11 +1,18 @@
 # Entry points for people. Each target runs cargo or xtask, which do the work.
 #
 #   make run      a local cluster of three members; ARGS="--members 1" is passed to `quorate local`
-#   make test     all tests; about twenty minutes once everything is built
+#   make test     the tests that need only Rust and etcd
+#   make test-all the same, and those that need Kubernetes or etcd's own suites; ARGS=--large runs only these
+#   make test-changed
+#                 the quick tests that the uncommitted changes can affect; SINCE=HEAD~1 includes the last commit
+#   make check    format, lints and documentation; run it before a commit
+#   make qualify  everything that has not passed on this code, for hours; SUITES="fuzz bench" selects some
 #   make tools    real etcd and its tools, at target/tools
 #   make more     the long suites; SUITES="history walks" selects some, BUDGET_S=600 stops after that many seconds
 #   make chaos-membership SEED=1 WALKS=200 STEPS=30
 #                 random walks through memberships, with kills and cut links; AT_ONCE=2, TIME_S=200 for one walk
+#   make test-profiles
+#                 the tests of CPU profiles with the release program, which has debug information
 #   make bench    comparison with etcd; ARGS="--quick" is passed to `quorate bench compare`
 #   make bench-size
 #                 starts, maintenance under load with 2.8 GB, and many watchers, next to etcd; ARGS="--keys 500000"
@@ -31,7 +38,7 @@
 # Tests are built for the whole workspace in one call. A single package, or programs without tests, would need other
 # features of the same libraries, and cargo would compile these once more.
 
-.PHONY: help run test tools more chaos-membership bench bench-size bench-operator bench-backup image-etcd release test-release need-rust need-go
+.PHONY: help run test test-all test-changed check qualify kube-scenarios test-profiles tools more chaos-membership bench bench-size bench-operator bench-backup image-etcd release test-release need-rust need-go
 .DEFAULT_GOAL := help
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
@@ -50,7 +57,19 @@ run: need-rust
 
 # Works without Go: the tests that need real etcd are then skipped and listed.
 test: need-rust
-	@cargo xtask ci
+	@cargo xtask ci --core
+
+test-all: need-rust
+	@cargo xtask ci $(ARGS)
+
+test-changed: need-rust
+	@cargo xtask changed $(SINCE)
+
+check: need-rust
+	@cargo xtask check
+
+qualify: need-rust need-go
+	@cargo xtask qualify $(SUITES)
 
 tools: need-rust need-go
 	@cargo xtask tools
@@ -63,6 +82,11 @@ chaos-membership: need-rust
 	QUORATE_SEED_FIRST=$(or $(SEED),1) QUORATE_WALKS=$(or $(WALKS),200) QUORATE_WALK_STEPS=$(or $(STEPS),30) \
 	QUORATE_WALK_S=$(or $(TIME_S),200) QUORATE_WALKS_AT_ONCE=$(or $(AT_ONCE),2) \
 	cargo test --workspace --test robustness walks::random_walks -- --nocapture
+
+test-profiles: need-rust need-go
+	@cargo xtask tools etcd
+	cargo build --release --package quorate
+	QUORATE_BIN=$(abspath $(TARGET))/release/quorate cargo test --workspace --test e2e profiles::
 
 bench: need-rust tools
 	cargo build --release --package quorate
@@ -103,16 +127,20 @@ test-kube: need-rust need-go
 	@cargo build --package kubecluster --package kubectl-quorate
 	@$(KUBE_CLUSTER) test --kubeconfig $(KUBECONFIG) $(if $(REGISTRY),--registry $(REGISTRY)) $(ARGS)
 else
-test-kube: kube-tools kube-images
-	@cargo xtask images $(IMAGES) etcd
+test-kube: need-rust need-go
 	@cargo xtask more operator operator-migration shards upgrade
+	@$(MAKE) --no-print-directory kube-scenarios
+endif
+
+kube-scenarios: kube-tools kube-images
+	@cargo xtask images $(IMAGES) etcd
+	cargo build --workspace --all-targets
 	@$(if $(IMAGES),QUORATE_BIN=$(abspath $(TARGET))/quick/quorate) \
 	$(KUBE_CLUSTER) test --store quorate --ip-families ipv6 $(ARGS)
 	@$(KUBE_CLUSTER) test --store etcd --plain $(ARGS)
 	@$(KUBE_CLUSTER) test --nodes 1 --ip-families ipv6,ipv4 install helm_test three_members reach_every_family $(ARGS)
 	@$(KUBE_CLUSTER) test --nodes 1 --ip-families ipv4,ipv6 install helm_test three_members reach_every_family $(ARGS)
 	@$(KUBE_CLUSTER) cleanup --nodes 1
-endif
 
 # `images --quick` also builds kube-cluster and the plugin.
 run-kube: need-rust need-go

@@ -35,7 +35,7 @@ impl Part {
     pub(crate) const ALL: Part = Part::AllBut(Vec::new());
 
     pub(crate) fn matches(&self, test: &str) -> bool {
-        let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|one| test.starts_with(one));
+        let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| test.starts_with(prefix));
         match self {
             Part::Only(prefixes) => has_prefix(prefixes),
             Part::AllBut(prefixes) => !has_prefix(prefixes),

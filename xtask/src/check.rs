@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::{Result, build, reference, runner, rustdoc, steps, suites, tidy};
+use crate::{Result, build, qualify, reference, runner, rustdoc, steps, suites, tidy};
 
 /// With `--workspace`, this changes the features of no third-party crate, so none is checked again.
 const FAILPOINTS: &str = "--features=quorate/failpoints";
@@ -37,6 +37,7 @@ pub(crate) fn crds() -> Result<()> {
 /// the reference pages.
 pub(crate) fn bless(crates: &[String]) -> Result<()> {
     if crates == ["reference"] || crates == ["edges"] {
+        qualify::update_table()?;
         return reference::write();
     }
     let built = build::everything()?;
@@ -58,7 +59,7 @@ pub(crate) fn bless(crates: &[String]) -> Result<()> {
     };
     let outcomes = runner::run(&programs, &settings, suites::print_outcome)?;
     steps::step("changed files", Command::new("git").args(["diff", "--stat"]))?;
-    match outcomes.iter().map(|one| one.failed).sum::<usize>() {
+    match outcomes.iter().map(|outcome| outcome.failed).sum::<usize>() {
         0 => Ok(()),
         failed => Err(format!("{failed} tests failed")),
     }

@@ -5,10 +5,12 @@
 //! evaluates their output.
 //!
 //! ```text
-//! ci    → tools → build all tests once → suites (suites.rs) → summary
+//! ci    → tools next to one build of all tests → suites (suites.rs) → summary
+//! changed → the packages that the changed files affect (changed.rs) → their quick suites
 //! check → fmt, clippy (also with failpoints), doc, tidy
 //! tidy  → the checks in tidy/: dependencies, circles of modules, licences, docs, links, linters
-//! more  → the long suites (more.rs), in an order that depends on the commit
+//! more  → the long suites (more.rs), first those that have waited longest
+//! qualify → every suite that has not passed on this code (qualify.rs) → tests/qualified.md
 //! bench-operator → resource use of the operator, and write outages during its work (bench_operator.rs)
 //! tools → etcd, its tools and Kubernetes, built from Go modules into the user's cache
 //! images → release programs and their shared libraries, as OCI layouts in target/images
@@ -19,14 +21,18 @@
 
 mod bench_operator;
 mod build;
+mod changed;
 mod check;
 mod edges;
+mod git;
 mod gofail;
 mod images;
 mod install;
 mod more;
 mod packaged;
+mod passes;
 mod paths;
+mod qualify;
 mod reference;
 mod release;
 mod releases;
@@ -60,11 +66,17 @@ fn run(arguments: &[String]) -> Result<()> {
         None => ("help", arguments),
     };
     match command {
+        "tools" if rest.first().is_some_and(|tier| tier.starts_with("--")) => {
+            let names = suites::tools_of_selection(rest)?;
+            tools::command(&names.into_iter().map(str::to_owned).collect::<Vec<_>>())
+        }
         "tools" => tools::command(rest),
         "images" => images::command(rest),
         "release" => release::command(rest),
         "check" => check::command(),
         "ci" => suites::command(rest),
+        "changed" => changed::command(rest),
+        "qualify" => qualify::command(rest),
         "more" => more::command(rest),
         "bench-operator" => bench_operator::command(rest),
         "tidy" => tidy::command(),
@@ -75,7 +87,7 @@ fn run(arguments: &[String]) -> Result<()> {
             Ok(())
         }
         other => Err(format!(
-            "unknown command {other:?}, expected one of tools, images, release, check, ci, more, bench-operator, tidy, crds, bless, help"
+            "unknown command {other:?}, expected one of tools, images, release, check, ci, changed, more, qualify, bench-operator, tidy, crds, bless, help"
         )),
     }
 }
@@ -87,14 +99,17 @@ cargo xtask COMMAND
                   user's cache and link them in target/tools (= make tools). Names: etcd, benchmark, history,
                   etcd-common, kube, helm, kubeload; built only if named: kube-node, containerd, coredns,
                   applications, postgresql, jetcd, etcd-client, release-5da4480, release-6400519,
-                  release-b1b9fe91
+                  release-b1b9fe91; --core and --large select the tools of these tiers of `ci`
   images [NAME..] write an OCI layout and a tar of quorate and quorate-operator to target/images (= make images);
                   QUORATE_VERSION sets the version and the tag; --twice builds again in a clone and compares
   release [ARCH..] write archives, .deb and .rpm for amd64 and arm64 to target/dist (= make release);
                   --quick builds without optimisation
   check           cargo fmt --check, clippy (also with failpoints) and cargo doc without warnings, tidy
-  ci [SUITE..]    build the tools, then run all suites or the named ones (= make test)
+  ci [SUITE..]    build the tools and the tests, then run all suites (= make test-all) or the named ones;
+                  --core selects those that need only Rust and etcd (= make test), --large the others
+  changed [COMMIT] run the quick tests that the changes since HEAD or COMMIT can affect (= make test-changed)
   more [SUITE..]  run the long suites; BUDGET_S=600 in the environment or as an argument stops after 600 seconds
+  qualify [SUITE..] run what has not passed on this code, and record it in tests/qualified.md (= make qualify)
   bench-operator  measure the operator with release programs; fails if a target is missed (= make bench-operator);
                   --json, --quick, --only PART, --rounds N, --clusters N, --rest SECONDS
   tidy            check dependencies between crates, circles of modules, licences, doc comments, links, lengths

@@ -1,12 +1,13 @@
 //! `more`: the long test suites, with or without a time budget.
 //!
 //! A suite runs in rounds. Without a budget, each suite runs all its rounds. With `BUDGET_S`, the
-//! suites run one round each, again and again, until the budget is used up. The commit hash
-//! determines the first suite and the seeds, so that runs of successive commits cover different
-//! cases. A round that the budget interrupts is not a failure, but a test that failed in it is, and
-//! so is a test that hangs.
+//! suites run one round each, again and again, until the budget is used up; those that have waited
+//! longest begin (turns.rs). The commit hash determines the seeds, so that runs of successive
+//! commits cover different cases. A round that the budget interrupts is not a failure, but a test
+//! that failed in it is, and so is a test that hangs.
 
 mod table;
+mod turns;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -24,73 +25,96 @@ const ROUND_AT_LEAST: Duration = Duration::from_secs(10);
 pub(crate) fn command(arguments: &[String]) -> Result<()> {
     let (chosen, arguments) = suites_in(arguments)?;
     let budget = budget(&arguments)?;
-    let needs = |failpoints: bool| {
-        order(0, &chosen).iter().any(|suite| {
-            suite.failpoints == failpoints && !(suite.only_without_budget && budget.is_some())
-        })
-    };
-    let runs = |name| budget.is_none() && order(0, &chosen).iter().any(|suite| suite.name == name);
-    if runs(UPGRADE) {
-        let [.., latest] = releases::NAMES;
-        releases::ensure(latest)?;
-    }
-    if runs(APPLICATIONS) {
-        // A test without its tool is reported as skipped.
-        for (name, reason) in tools::ensure(packaged::APPLICATIONS) {
-            println!("== tools: {name}: {reason}");
+    let mut suites = turns::order(suites::commit_seed())?;
+    suites.retain(|suite| chosen.is_empty() || chosen.iter().any(|name| name == suite.name));
+    if budget.is_some() {
+        let mut named = suites.iter().filter(|_| !chosen.is_empty());
+        if let Some(suite) = named.find(|suite| suite.only_without_budget) {
+            return Err(format!("the suite {} runs only whole; omit BUDGET_S", suite.name));
         }
     }
-    let built = needs(false).then(everything).transpose()?;
+    run(&suites, budget, suites::all_or_fail()).map(drop)
+}
+
+/// The names of the long suites.
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    LONG_SUITES.iter().map(|suite| suite.name)
+}
+
+/// Runs all rounds of a suite, and returns their duration. A skipped test is a failure.
+pub(crate) fn whole(name: &str) -> Result<Duration> {
+    let suite = LONG_SUITES.iter().find(|suite| suite.name == name);
+    run(&[suite.ok_or_else(|| format!("unknown suite {name:?}"))?], None, true)
+}
+
+/// Returns the duration of the rounds, without that of the builds.
+fn run(
+    listed: &[&'static LongSuite],
+    budget: Option<Duration>,
+    all_or_fail: bool,
+) -> Result<Duration> {
+    let mut suites = listed.to_vec();
+    suites.retain(|suite| budget.is_none() || !suite.only_without_budget);
+    let needs = |failpoints: bool| suites.iter().any(|suite| suite.failpoints == failpoints);
+    let built = needs(false).then(|| without_failpoints(&suites)).transpose()?;
     let with_failpoints = needs(true).then(with_failpoints).transpose()?;
-    // Also of the suites that the budget will not reach: the next commit may start with them.
-    for suite in order(0, &chosen) {
-        if let (Some(built), false) = (&built, suite.failpoints) {
+    // Also of the suites that do not run now, so that a renamed test is noticed at once.
+    for suite in listed.iter().filter(|suite| !suite.failpoints) {
+        if let Some(built) = &built {
             programs_of(suite, built)?;
         }
     }
     let start = Instant::now();
     let deadline = budget.map(|budget| start + budget);
     let seed = suites::commit_seed();
-    println!(
-        "== more: commit {}, first suite {}",
-        steps::commit().unwrap_or_else(|| "unknown".into()),
-        order(seed, &chosen)[0].name
-    );
+    let order: Vec<&str> = suites.iter().map(|suite| suite.name).collect();
+    let commit = steps::commit().unwrap_or_else(|| "unknown".into());
+    println!("== more: commit {commit}, order: {}", order.join(", "));
 
     let mut ran: Vec<Ran> = Vec::new();
-    let mut round = 0;
-    'rounds: loop {
-        let mut any = false;
-        for suite in order(seed, &chosen) {
-            // A suite that has failed does not run again; the others do.
-            let failed = ran.iter().any(|one| one.suite == suite.name && one.failed > 0);
-            if failed
-                || match deadline {
-                    Some(_) => suite.only_without_budget,
-                    None => round >= suite.rounds,
-                }
-            {
-                continue;
-            }
+    'rounds: for round in 0.. {
+        // A suite that has failed does not run again; the others do.
+        suites.retain(|suite| {
+            let has_failed = ran.iter().any(|ran| ran.suite == suite.name && ran.failed > 0);
+            !has_failed && (deadline.is_some() || round < suite.rounds)
+        });
+        if suites.is_empty() {
+            break;
+        }
+        for suite in &suites {
             if deadline.is_some_and(|deadline| Instant::now() + ROUND_AT_LEAST > deadline) {
                 break 'rounds;
             }
-            any = true;
             let built = if suite.failpoints { with_failpoints.as_ref() } else { built.as_ref() };
             let built = built.expect("the programs of every suite that runs were built");
-            ran.push(run_round(suite, round, seed, deadline, built)?);
+            let result = run_round(suite, round, seed, deadline, built)?;
+            // An interrupted suite keeps its place, unless it had the whole budget: a suite that is
+            // longer than the budget would otherwise be first in every run.
+            if !result.interrupted || ran.is_empty() {
+                turns::record(suite.name);
+            }
+            ran.push(result);
         }
-        if !any {
-            break;
-        }
-        round += 1;
     }
-    close(&ran, start.elapsed(), suites::all_or_fail())
+    let took = start.elapsed();
+    close(listed, &ran, took, all_or_fail).map(|()| took)
 }
 
-fn everything() -> Result<Built> {
-    suites::tools_for(&[])?;
-    build::everything()
+/// Builds the programs and tools of the suites without [`LongSuite::failpoints`].
+fn without_failpoints(suites: &[&LongSuite]) -> Result<Built> {
+    let runs = |name| suites.iter().any(|suite| suite.name == name);
+    if runs(UPGRADE) {
+        let [.., latest] = releases::NAMES;
+        releases::ensure(latest)?;
+    }
+    let packages: Vec<&str> = suites.iter().flat_map(|suite| suite.packages).copied().collect();
+    let mut tools = suites::tools_of_packages(&packages);
+    if runs(APPLICATIONS) {
+        tools.extend(packaged::APPLICATIONS);
+    }
+    // A test without its tool is reported as skipped.
+    let (built, _missing) = suites::prepare(&tools)?;
+    Ok(built)
 }
 
 /// Builds the programs and tools of the suites with [`LongSuite::failpoints`]. A missing tool is an
@@ -114,17 +138,6 @@ fn suites_in(arguments: &[String]) -> Result<(Vec<String>, Vec<String>)> {
         return Err(format!("unknown suite {unknown:?}, expected {names}"));
     }
     Ok((chosen, others))
-}
-
-/// The chosen suites; the commit determines the first one.
-fn order(seed: u64, chosen: &[String]) -> Vec<&'static LongSuite> {
-    let first =
-        usize::try_from(seed % LONG_SUITES.len() as u64).expect("the remainder fits into a usize");
-    LONG_SUITES[first..]
-        .iter()
-        .chain(&LONG_SUITES[..first])
-        .filter(|suite| chosen.is_empty() || chosen.iter().any(|name| name == suite.name))
-        .collect()
 }
 
 /// The result of one round of a suite.
@@ -200,17 +213,19 @@ fn run_round(
         let _ = fs::remove_file(&figures);
     }
     let skipped_tests = skipped_file.read()?;
-    let passed: usize = outcomes.iter().map(|one| one.passed).sum();
-    let ignored: usize = outcomes.iter().map(|one| one.ignored).sum();
+    let passed: usize = outcomes.iter().map(|outcome| outcome.passed).sum();
+    let ignored: usize = outcomes.iter().map(|outcome| outcome.ignored).sum();
     Ok(Ran {
         suite: suite.name,
         took: start.elapsed(),
         // A skipped test returns without an error, so the test harness counts it as passed.
         passed: passed.saturating_sub(skipped_tests.len()),
-        failed: outcomes.iter().map(|one| one.failed).sum(),
+        failed: outcomes.iter().map(|outcome| outcome.failed).sum(),
         skipped: ignored + skipped_tests.len(),
         skipped_tests,
-        interrupted: outcomes.iter().any(|one| one.unfinished > 0 && one.hung.is_none()),
+        interrupted: outcomes
+            .iter()
+            .any(|outcome| outcome.unfinished > 0 && outcome.hung.is_none()),
     })
 }
 
@@ -241,9 +256,9 @@ fn first_seed(seeds: Seeds, round: u64, seed: u64) -> u64 {
 
 /// Prints the summary. Returns an error if a test failed or, with `QUORATE_TESTS=all`
 /// (`all_or_fail`), was skipped.
-fn close(ran: &[Ran], took: Duration, all_or_fail: bool) -> Result<()> {
+fn close(suites: &[&LongSuite], ran: &[Ran], took: Duration, all_or_fail: bool) -> Result<()> {
     println!("\nmore: summary after {:.0} s", took.as_secs_f64());
-    for suite in LONG_SUITES {
+    for suite in suites {
         let rounds: Vec<&Ran> = ran.iter().filter(|round| round.suite == suite.name).collect();
         if rounds.is_empty() {
             println!("more: suite {}: not run", suite.name);
@@ -302,17 +317,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_order_contains_all_suites_for_each_commit() {
-        for seed in 0..7 {
-            let mut names: Vec<&str> = order(seed, &[]).iter().map(|suite| suite.name).collect();
-            names.sort_unstable();
-            let mut all: Vec<&str> = LONG_SUITES.iter().map(|suite| suite.name).collect();
-            all.sort_unstable();
-            assert_eq!(names, all);
-        }
-    }
-
-    #[test]
     fn the_seeds_of_rounds_do_not_overlap() {
         for suite in LONG_SUITES.iter().filter(|suite| suite.seeds.stride() > 0) {
             let of = |round, seed| {
@@ -367,7 +371,9 @@ mod tests {
             skipped_tests: vec!["bbolt: not built".to_owned(); skipped],
             interrupted: false,
         };
-        let close = |failed, skipped, all| close(&[ran(failed, skipped)], Duration::ZERO, all);
+        let close = |failed, skipped, all| {
+            close(&[&LONG_SUITES[0]], &[ran(failed, skipped)], Duration::ZERO, all)
+        };
         assert!(close(0, 0, true).is_ok());
         assert!(close(0, 1, false).is_ok());
         assert!(close(0, 1, true).is_err());

@@ -209,11 +209,13 @@ fn run_one(program: &TestProgram, settings: &Settings<'_>) -> Result<Outcome> {
     let unfinished = outcome.tests.iter().filter(|test| test.unfinished).count();
     match (status, Totals::read(&outcome.output)) {
         (Some(status), Some(totals)) if status.success() || totals.failed > 0 => {
-            (outcome.passed, outcome.failed, outcome.ignored) =
-                (totals.passed, totals.failed, totals.ignored);
+            outcome.passed = totals.passed;
+            outcome.failed = totals.failed;
+            outcome.ignored = totals.ignored;
         }
         (status, _) => {
-            (outcome.passed, outcome.failed) = (timings.passed, timings.failed);
+            outcome.passed = timings.passed;
+            outcome.failed = timings.failed;
             let open = (unfinished + timings.waiting.len()).max(1);
             match (status, &outcome.hung) {
                 (None, Some(test)) => {

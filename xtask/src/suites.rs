@@ -5,12 +5,16 @@
 //! of the machine, which is measured before each suite (speed.rs). Exceeding it is not a failure;
 //! only a test that hangs is killed and fails.
 //!
+//! The suites of the core tier need only Rust and etcd, and are `make test`. Those of the large tier
+//! need other tools too, such as Kubernetes or etcd's test programs; `make test-all` runs both.
+//!
 //! A test that cannot run appends the line `name<TAB>reason` to the file that the environment
 //! variable `QUORATE_SKIPPED_FILE` names, and returns. It counts as skipped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::build::{self, Built, Part, TestProgram};
@@ -20,15 +24,26 @@ use crate::{Result, paths, speed, steps, tools};
 /// A set of tests with a common budget.
 pub(crate) struct Suite {
     pub(crate) name: &'static str,
-    /// Wall time on two cores of the reference machine, without building. The budgets add up to
-    /// 20 minutes, so a suite that needs more takes it from another.
+    tier: Tier,
+    /// Wall time on two cores of the reference machine, without building. The sum of the budgets is
+    /// limited, so a suite that needs more takes it from another.
     budget_s: u64,
     packages: Packages,
     /// Toolsets of `make tools` (tools.rs). If one is missing, the whole suite is skipped.
     needs: &'static [&'static str],
+    /// Toolsets without which only some of its tests are skipped.
+    also_uses: &'static [&'static str],
     /// How many programs run concurrently, and how many tests in each.
     at_once: usize,
     threads: usize,
+    /// Runs at the same time as the suite before it, because one of the two mostly waits.
+    joins_previous: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Tier {
+    Core,
+    Large,
 }
 
 enum Packages {
@@ -40,7 +55,7 @@ enum Packages {
     Modules(&'static [(&'static str, &'static [&'static str])]),
 }
 
-/// Modules that only `make more` runs, because `make test` does not install their tools or has no
+/// Modules that only `make more` runs, because `make test-all` does not install their tools or has no
 /// time for them.
 const ONLY_LONG: &[(&str, &str)] = &[
     ("e2e", "applications::"),
@@ -57,74 +72,112 @@ const SUITES: &[Suite] = &[
     // Unit, property, script, crash and simulation tests. They are CPU-bound and use both cores.
     Suite {
         name: "fast",
+        tier: Tier::Core,
         budget_s: 85,
         packages: Packages::Rest,
         needs: &[],
+        also_uses: &["certificates", "etcd"],
         at_once: 2,
         threads: 2,
-    },
-    // Real members with etcd's tools and kill -9.
-    Suite {
-        name: "store",
-        budget_s: 210,
-        packages: Packages::These(&["e2e"]),
-        needs: &["etcd", "etcd-3.5.16", "etcd-3.5.35", "etcd-last-release"],
-        at_once: 1,
-        threads: 4,
+        joins_previous: false,
     },
     // Membership changes, and short random sequences of them under load. Most of the time the tests
     // wait until members count as connected.
     Suite {
         name: "membership",
+        tier: Tier::Core,
         budget_s: 80,
         packages: Packages::Modules(&[
             ("e2e", &["membership::", "start::", "explain::", "recover::"]),
             ("robustness", &["walks::"]),
         ]),
         needs: &["etcd"],
+        also_uses: &[],
         at_once: 2,
         threads: 4,
+        joins_previous: true,
+    },
+    // Real members with etcd's tools and kill -9.
+    Suite {
+        name: "store",
+        tier: Tier::Core,
+        budget_s: 210,
+        packages: Packages::These(&["e2e"]),
+        needs: &["etcd", "etcd-3.5.16", "etcd-3.5.35", "etcd-last-release"],
+        also_uses: &[],
+        at_once: 1,
+        threads: 4,
+        joins_previous: false,
     },
     // One minute of kills; the Porcupine checker verifies that the history is linearizable.
     Suite {
         name: "history",
+        tier: Tier::Large,
         budget_s: 90,
         packages: Packages::These(&["robustness"]),
         needs: &["etcd", "history"],
+        also_uses: &[],
         at_once: 1,
         threads: 1,
+        joins_previous: false,
     },
     // The quick functions of etcd's own suites. Each of the two tests runs several of them at once.
     Suite {
         name: "conformance",
+        tier: Tier::Large,
         budget_s: 85,
         packages: Packages::These(&["conformance"]),
         needs: &["etcd", "etcd-common", "etcd-last-release"],
+        also_uses: &[],
         at_once: 1,
         threads: 1,
+        joins_previous: false,
     },
     // A Kubernetes API server on three members.
     Suite {
         name: "kube",
+        tier: Tier::Large,
         budget_s: 70,
         packages: Packages::These(&["kubetest"]),
         needs: &["etcd", "kube", "kubeload"],
+        also_uses: &[],
         at_once: 2,
         threads: 2,
+        joins_previous: false,
     },
     // The operator, its CRDs and its charts with a real API server, and members as processes. Most
     // of the time the tests wait until members have been healthy for five seconds.
     Suite {
         name: "operator",
+        tier: Tier::Large,
         budget_s: 580,
         packages: Packages::Modules(&[("kubetest", OPERATOR_MODULES)]),
-        needs: &["cert-manager", "etcd", "gitops", "helm", "kube", "kubeload", "s3"],
+        needs: &["cert-manager", "etcd", "etcd-3.5.35", "gitops", "helm", "kube", "kubeload", "s3"],
+        also_uses: &["moto", "prometheus"],
         at_once: 1,
         threads: 12,
+        joins_previous: false,
     },
 ];
 
-/// Modules with the operator's tests: short variants in `make test`, all variants in `make more`
+/// The part of `store` that `make test-changed` runs after a change of the member: the responses of
+/// its API are compared with those of etcd and of a model.
+const API: Suite = Suite {
+    name: "api",
+    tier: Tier::Core,
+    budget_s: 40,
+    packages: Packages::Modules(&[(
+        "e2e",
+        &["api::", "compactions::", "defects::", "leases::", "model::", "watches::"],
+    )]),
+    needs: &["etcd"],
+    also_uses: &[],
+    at_once: 1,
+    threads: 4,
+    joins_previous: false,
+};
+
+/// Modules with the operator's tests: short variants in `make test-all`, all variants in `make more`
 /// and `make test-kube`.
 pub(crate) const OPERATOR_MODULES: &[&str] = &[
     "auth::",
@@ -164,37 +217,101 @@ const SLOWEST: usize = 3;
 /// Faster tests are not listed as slow.
 const SLOW: Duration = Duration::from_secs(2);
 
-/// `cargo xtask ci [SUITE..]`
-pub(crate) fn command(chosen: &[String]) -> Result<()> {
-    let start = Instant::now();
-    if let Some(unknown) =
-        chosen.iter().find(|name| SUITES.iter().all(|suite| suite.name != **name))
-    {
+/// `cargo xtask ci [--core | --large | SUITE..]`
+pub(crate) fn command(arguments: &[String]) -> Result<()> {
+    run(&select(arguments)?, |_| true, &[])
+}
+
+/// Runs the tests of the `affected` packages in `fast` and [`API`], and in the other suites of the
+/// core tier if one of their own packages was `edited`. Names the remaining affected suites.
+pub(crate) fn run_affected(affected: &BTreeSet<&str>, edited: &BTreeSet<&str>) -> Result<()> {
+    let (now, later) = split_affected(affected, edited);
+    run(&now, |package| affected.contains(package), &later)
+}
+
+fn split_affected(
+    affected: &BTreeSet<&str>,
+    edited: &BTreeSet<&str>,
+) -> (Vec<&'static Suite>, Vec<&'static Suite>) {
+    let has_one_of = |suite: &Suite, packages: &BTreeSet<&str>| {
+        packages.iter().any(|package| part_of(suite, package).is_some())
+    };
+    let suites = SUITES.iter().filter(|suite| has_one_of(suite, affected));
+    let (mut now, later): (Vec<_>, Vec<_>) = suites.partition(|suite| {
+        suite.name == "fast" || suite.tier == Tier::Core && has_one_of(suite, edited)
+    });
+    if has_one_of(&API, affected) && !has_one_of(&API, edited) {
+        now.push(&API);
+    }
+    (now, later)
+}
+
+fn select(arguments: &[String]) -> Result<Vec<&'static Suite>> {
+    let selects = |argument: &str, suite: &Suite| match argument {
+        "--core" => suite.tier == Tier::Core,
+        "--large" => suite.tier == Tier::Large,
+        name => suite.name == name,
+    };
+    let is_known = |argument: &str| SUITES.iter().any(|suite| selects(argument, suite));
+    if let Some(unknown) = arguments.iter().find(|argument| !is_known(argument)) {
         let names: Vec<&str> = SUITES.iter().map(|suite| suite.name).collect();
-        return Err(format!("unknown suite {unknown:?}, expected {}", names.join(", ")));
+        let names = names.join(", ");
+        return Err(format!("unknown suite {unknown:?}, expected --core, --large, {names}"));
     }
-    let missing = tools_for(chosen)?;
-    if missing.is_empty() {
-        println!("== tools: {}", paths::tools_dir().display());
+    let is_selected = |suite: &&Suite| {
+        arguments.is_empty() || arguments.iter().any(|argument| selects(argument, suite))
+    };
+    Ok(SUITES.iter().filter(is_selected).collect())
+}
+
+/// Runs the tests of the packages that `is_wanted`. The summary names the suites `left_out`.
+fn run(suites: &[&Suite], is_wanted: impl Fn(&str) -> bool, left_out: &[&Suite]) -> Result<()> {
+    let start = Instant::now();
+    if !left_out.is_empty() {
+        let names: Vec<&str> = left_out.iter().map(|suite| suite.name).collect();
+        println!("== also affected, but too long to run now: cargo xtask ci {}", names.join(" "));
     }
-    let built = build::everything()?;
+    if suites.is_empty() {
+        return Ok(());
+    }
+    let (built, missing) = prepare(&tools_of(suites))?;
 
     let mut sum = Sum::default();
-    for suite in SUITES
-        .iter()
-        .filter(|suite| chosen.is_empty() || chosen.iter().any(|name| name == suite.name))
-    {
-        let programs = programs_of(suite, &built)?;
+    let mut runnable = Vec::new();
+    for suite in suites {
+        let mut programs = programs_of(suite, &built)?;
+        programs.retain(|program| is_wanted(&program.package));
         if let Some(reason) = suite.needs.iter().find_map(|name| missing.get(name)) {
             let tests =
                 programs.iter().map(runner::list).collect::<Result<Vec<_>>>()?.concat().len();
             sum.skipped += tests;
             sum.reasons.push(format!("suite {} with {tests} tests: {reason}", suite.name));
-            continue;
+        } else {
+            runnable.push((*suite, programs));
         }
-        run_suite(suite, &programs, &built, &mut sum)?;
+    }
+    for group in runnable.chunk_by(|(first, _), (second, _)| run_together(first, second)) {
+        let slowdown = speed::slowdown();
+        let built = &built;
+        let results: Vec<_> = thread::scope(|scope| {
+            let running = group.iter().map(|(suite, programs)| {
+                scope.spawn(move || run_suite(suite, programs, built, slowdown))
+            });
+            let running: Vec<_> = running.collect();
+            running.into_iter().map(|suite| suite.join().expect("a suite does not panic")).collect()
+        });
+        for ((suite, _), result) in group.iter().zip(results) {
+            let (outcomes, skipped) = result?;
+            sum.add(suite.name, &outcomes, skipped);
+        }
     }
     sum.close(start.elapsed(), all_or_fail())
+}
+
+/// Whether `second` follows `first` in [`SUITES`], and joins it.
+fn run_together(first: &Suite, second: &Suite) -> bool {
+    let are_these = |pair: &[Suite]| pair[0].name == first.name && pair[1].name == second.name;
+    second.joins_previous && SUITES.windows(2).any(are_these)
 }
 
 /// Whether a skipped test is a failure.
@@ -202,9 +319,13 @@ pub(crate) fn all_or_fail() -> bool {
     std::env::var("QUORATE_TESTS").is_ok_and(|value| value == "all")
 }
 
-/// Builds the tools of these suites. Returns the missing toolsets with the reasons.
-pub(crate) fn tools_for(chosen: &[String]) -> Result<BTreeMap<&'static str, String>> {
-    let missing = tools::ensure(&tools_of(chosen));
+/// Builds the workspace and these toolsets at the same time: each build has phases in which it
+/// downloads or links on one core. Also returns the missing toolsets, with the reasons.
+pub(crate) fn prepare(toolsets: &[&str]) -> Result<(Built, BTreeMap<&'static str, String>)> {
+    let (built, missing) = thread::scope(|scope| {
+        let tools = scope.spawn(|| tools::ensure(toolsets));
+        (build::everything(), tools.join().expect("the build of the tools does not panic"))
+    });
     for (name, reason) in &missing {
         println!("== tools: {name}: {reason}");
     }
@@ -212,21 +333,25 @@ pub(crate) fn tools_for(chosen: &[String]) -> Result<BTreeMap<&'static str, Stri
         Some((name, reason)) if all_or_fail() => {
             Err(format!("QUORATE_TESTS=all is set, but the tools {name} are missing: {reason}"))
         }
-        _ => Ok(missing),
+        _ => Ok((built?, missing)),
     }
 }
 
-/// The toolsets that the named suites need, or all suites if none is named. Includes the toolsets
-/// that are quick to build, because tests in all suites use etcd if it is available.
-fn tools_of(chosen: &[String]) -> Vec<&'static str> {
-    let mut names = tools::QUICK.to_vec();
-    for suite in SUITES
-        .iter()
-        .filter(|suite| chosen.is_empty() || chosen.iter().any(|name| name == suite.name))
-    {
-        names.extend(suite.needs);
-    }
-    names
+/// The toolsets of the suites that the arguments of [`command`] select.
+pub(crate) fn tools_of_selection(arguments: &[String]) -> Result<Vec<&'static str>> {
+    Ok(tools_of(&select(arguments)?))
+}
+
+/// The toolsets of the core tier, and of the other suites with tests of these packages.
+pub(crate) fn tools_of_packages(packages: &[&str]) -> Vec<&'static str> {
+    let is_needed = |suite: &&Suite| {
+        suite.tier == Tier::Core || packages_of(suite).iter().any(|name| packages.contains(name))
+    };
+    tools_of(&SUITES.iter().filter(is_needed).collect::<Vec<_>>())
+}
+
+fn tools_of(suites: &[&Suite]) -> Vec<&'static str> {
+    suites.iter().flat_map(|suite| [suite.needs, suite.also_uses]).flatten().copied().collect()
 }
 
 /// The numbers of the summary.
@@ -243,11 +368,11 @@ struct Sum {
 impl Sum {
     /// Adds the results of a suite. `skipped`: the tests that could not run, with the reasons.
     fn add(&mut self, suite: &str, outcomes: &[Outcome], skipped: Vec<String>) {
-        let passed = count(outcomes, |one| one.passed);
-        let ignored = count(outcomes, |one| one.ignored);
+        let passed = count(outcomes, |outcome| outcome.passed);
+        let ignored = count(outcomes, |outcome| outcome.ignored);
         // A skipped test returns without an error, so the test harness counts it as passed.
         self.passed += passed.saturating_sub(skipped.len());
-        self.failed += count(outcomes, |one| one.failed + one.unfinished);
+        self.failed += count(outcomes, |outcome| outcome.failed + outcome.unfinished);
         self.skipped += ignored + skipped.len();
         self.reasons.extend(skipped);
         if ignored > 0 {
@@ -388,8 +513,13 @@ fn modules_of(suite: &Suite, package: &str) -> Vec<&'static str> {
     modules.flat_map(|(_, modules)| *modules).copied().collect()
 }
 
-fn run_suite(suite: &Suite, programs: &[TestProgram], built: &Built, sum: &mut Sum) -> Result<()> {
-    let slowdown = speed::slowdown();
+/// Returns the outcomes of the programs, and the skipped tests with the reasons.
+fn run_suite(
+    suite: &Suite,
+    programs: &[TestProgram],
+    built: &Built,
+    slowdown: f64,
+) -> Result<(Vec<Outcome>, Vec<String>)> {
     let budget = Duration::from_secs(suite.budget_s).mul_f64(slowdown);
     println!(
         "== suite {}: {} programs, budget {:.0} s{}",
@@ -418,11 +548,10 @@ fn run_suite(suite: &Suite, programs: &[TestProgram], built: &Built, sum: &mut S
     };
     let outcomes = runner::run(programs, &settings, print_outcome)?;
     let took = start.elapsed();
-    sum.add(suite.name, &outcomes, skipped_tests.read()?);
     let over = took > budget;
     println!("{}", time_report(suite.name, took, budget));
     print_slowest(&outcomes, if over { SLOWEST_OVER_BUDGET } else { SLOWEST });
-    Ok(())
+    Ok((outcomes, skipped_tests.read()?))
 }
 
 /// The time of a suite. A suite over its budget only causes a warning, because the time also depends
@@ -487,7 +616,7 @@ pub(crate) fn print_outcome(outcome: &Outcome) {
 fn print_slowest(outcomes: &[Outcome], most: usize) {
     let mut tests: Vec<(&str, &Timed)> = outcomes
         .iter()
-        .flat_map(|one| one.tests.iter().map(|test| (one.program.as_str(), test)))
+        .flat_map(|outcome| outcome.tests.iter().map(|test| (outcome.program.as_str(), test)))
         .collect();
     tests.sort_by_key(|(_, test)| std::cmp::Reverse(test.took));
     for (program, test) in
@@ -606,10 +735,34 @@ mod tests {
         for part in SUITES.iter().filter_map(|suite| part_of(suite, "e2e")) {
             assert!(!part.matches("applications::patroni::a"), "{part:?}");
         }
-        let installed = tools_of(&[]);
+        let installed = tools_of_selection(&[]).unwrap();
         for name in crate::packaged::APPLICATIONS {
             assert!(!installed.contains(name), "{name}");
         }
+    }
+
+    fn names(suites: &[&Suite]) -> Vec<&'static str> {
+        suites.iter().map(|suite| suite.name).collect()
+    }
+
+    #[test]
+    fn the_two_tiers_are_all_suites_and_the_core_needs_no_large_tool() {
+        let of = |tier: &str| select(&[tier.to_owned()]).unwrap();
+        assert_eq!(names(&[of("--core"), of("--large")].concat()), names(&select(&[]).unwrap()));
+        let core = tools_of(&of("--core"));
+        for large in ["kube", "helm", "etcd-common", "s3", "cert-manager", "moto"] {
+            assert!(!core.contains(&large), "{large}");
+        }
+    }
+
+    #[test]
+    fn a_change_runs_the_quick_suites_and_those_of_edited_tests() {
+        let (now, later) = split_affected(&["mvcc", "e2e"].into(), &["mvcc"].into());
+        assert_eq!(names(&now), ["fast", "api"]);
+        assert_eq!(names(&later), ["membership", "store"]);
+        let (now, later) = split_affected(&["e2e"].into(), &["e2e"].into());
+        assert_eq!(names(&now), ["membership", "store"]);
+        assert!(later.is_empty());
     }
 
     #[test]

@@ -22,7 +22,7 @@ mod statics;
 mod tokens;
 
 use crate::edges::CRATES;
-use crate::{Result, paths, reference, releases, suites};
+use crate::{Result, paths, qualify, reference, releases, suites};
 use graph::Graph;
 
 /// `cargo xtask tidy`
@@ -48,6 +48,7 @@ pub(crate) fn command() -> Result<()> {
     problems.extend(files::sizes()?);
     problems.extend(releases::removed_lines()?);
     problems.extend(reference::check());
+    problems.extend(qualify::check_table()?);
     if problems.is_empty() {
         println!(
             "tidy: {} crates, {} packages with their dependencies, no problems",

@@ -66,11 +66,6 @@ const CONTAINERD_LINK_FLAGS: &str =
 /// they are built only if they are named, as `make test-kube` and `make run-kube` do.
 pub(crate) const NODE: &[&str] = &["kube-node", "containerd", "coredns"];
 
-/// Toolsets that take only seconds to build. Every test run builds them; the others only for suites
-/// that need them.
-pub(crate) const QUICK: &[&str] =
-    &["etcd", "benchmark", "history", "certificates", "prometheus", "moto"];
-
 struct Program {
     /// The name of the executable.
     name: &'static str,

@@ -18,15 +18,15 @@ use crate::sandbox::Sandbox;
 const AT_ONCE_PER_CORE: usize = 3;
 
 /// One of etcd's suites. Its lists only affect when a function runs: one that is in none of them runs
-/// in `make test` too. A name that ends with `*` stands for all functions that begin with it.
+/// in `make test-all` too. A name that ends with `*` stands for all functions that begin with it.
 pub(crate) struct Suite {
     /// The directory in etcd's repository.
     pub name: &'static str,
-    /// Functions that take too long for `make test`, the longest first, as they are started. If a
-    /// subtest follows the name (`TestA/b`), `make test` runs that subtest.
+    /// Functions that take too long for `make test-all`, the longest first, as they are started. If a
+    /// subtest follows the name (`TestA/b`), `make test-all` runs that subtest.
     pub long: &'static [&'static str],
     /// Functions that measure times or need all cores. They run one at a time after the others, and
-    /// not in `make test`.
+    /// not in `make test-all`.
     pub alone: &'static [&'static str],
 }
 
@@ -98,7 +98,7 @@ impl Suite {
         assert!(unknown.is_empty(), "not in the suite: {unknown:?}");
     }
 
-    /// The functions and subtests of `make test`.
+    /// The functions and subtests of `make test-all`.
     fn slice(&self, all: &[String]) -> Vec<String> {
         let subtests = self.long.iter().filter(|entry| entry.contains('/'));
         let quick = all.iter().filter(|function| {

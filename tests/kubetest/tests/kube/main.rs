@@ -11,7 +11,7 @@
 //!
 //! Another test starts the members from the static Pods of kubeadm (kubeadm.rs).
 //!
-//! `make test` runs a small load. `make more` sets `QUORATE_KUBE=whole`, which runs the full load
+//! `make test-all` runs a small load. `make more` sets `QUORATE_KUBE=whole`, which runs the full load
 //! on Quorate and on etcd 3.7.3 and prints the measurements of both.
 
 mod control;

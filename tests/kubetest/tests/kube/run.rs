@@ -23,7 +23,7 @@ pub(crate) struct Size {
 }
 
 impl Size {
-    /// For `make test`: more than two pages of a list.
+    /// For `make test-all`: more than two pages of a list.
     pub(crate) const SLICE: Self = Self { objects: 1_200, writes: 800 };
     /// For `make more`.
     pub(crate) const WHOLE: Self = Self { objects: 5_000, writes: 4_000 };

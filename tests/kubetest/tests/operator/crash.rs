@@ -55,7 +55,7 @@ const FULL_SCENARIO: [Step; 6] = [
 const VOLUME_SCENARIO: [Step; 3] = [Step::Size(3), Step::GrowOffline, Step::ChangeClass];
 const GROWN_SIZE: &str = "2Gi";
 
-/// A part for `make test`.
+/// A part for `make test-all`.
 const BOOTSTRAP_SCENARIO: [Step; 1] = [Step::Size(3)];
 const SINGLE_MEMBER_SCENARIO: [Step; 3] = [Step::Size(1), Step::Version("0.2.0"), Step::Delete];
 

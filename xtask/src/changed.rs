@@ -1,0 +1,152 @@
+//! `changed`: runs the tests that the changes of the working tree can affect.
+//!
+//! A changed file affects its package and all packages that use it, directly or not, also in their
+//! tests. A file outside of all packages, such as `Cargo.lock` or a page that a test reads, affects
+//! every package.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use crate::{Result, passes, steps, suites};
+
+/// The packages whose tests start the programs of other packages, which no manifest shows.
+const STARTS: &[(&str, &[&str])] = &[
+    ("conformance", &["quorate"]),
+    ("e2e", &["quorate", "quorate-backup"]),
+    ("kubetest", &["kubectl-quorate", "quorate", "quorate-backup", "quorate-operator"]),
+    ("robustness", &["quorate"]),
+];
+
+#[derive(Default)]
+struct Package {
+    /// Relative to the workspace, with a slash at the end.
+    folder: String,
+    uses: BTreeSet<String>,
+    tests_use: BTreeSet<String>,
+}
+
+/// The packages of the workspace by their names.
+type Packages = BTreeMap<String, Package>;
+
+/// `cargo xtask changed [COMMIT]`
+pub(crate) fn command(arguments: &[String]) -> Result<()> {
+    let since = match arguments {
+        [] => "HEAD",
+        [commit] if !commit.starts_with('-') => commit,
+        _ => return Err(format!("expected at most one commit, found {arguments:?}")),
+    };
+    let files = passes::changed_code(since)?;
+    if files.is_empty() {
+        println!(
+            "No code differs from {since}. For committed changes: make test-changed SINCE=HEAD~1"
+        );
+        return Ok(());
+    }
+    let packages = read_packages()?;
+    let affected = affected(&packages, &files);
+    let edited = files.iter().filter_map(|file| owner(&packages, file)).collect();
+    let names: Vec<&str> = affected.iter().copied().collect();
+    println!("== changed: {} files, which affect {}", files.len(), names.join(", "));
+    suites::run_affected(&affected, &edited)
+}
+
+fn read_packages() -> Result<Packages> {
+    let metadata =
+        steps::output(&mut steps::cargo(&["metadata", "--format-version=1", "--no-deps"]))?;
+    let metadata: Value = serde_json::from_str(&metadata)
+        .map_err(|error| format!("cannot read cargo metadata: {error}"))?;
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let root = text(&metadata["workspace_root"]) + "/";
+    let mut packages = Packages::new();
+    for described in metadata["packages"].as_array().into_iter().flatten() {
+        let name = text(&described["name"]);
+        let manifest = text(&described["manifest_path"]);
+        let folder =
+            manifest.strip_prefix(&root).unwrap_or(&manifest).trim_end_matches("Cargo.toml");
+        let mut package = Package { folder: folder.to_owned(), ..Package::default() };
+        let dependencies = described["dependencies"].as_array().into_iter().flatten();
+        for dependency in dependencies.filter(|dependency| dependency["path"].is_string()) {
+            let is_for_tests = dependency["kind"] == "dev";
+            let used = if is_for_tests { &mut package.tests_use } else { &mut package.uses };
+            used.insert(text(&dependency["name"]));
+        }
+        for (_, programs) in STARTS.iter().filter(|(starter, _)| *starter == name) {
+            package.tests_use.extend(programs.iter().map(|program| (*program).to_owned()));
+        }
+        packages.insert(name, package);
+    }
+    Ok(packages)
+}
+
+/// The innermost package whose folder contains the file.
+fn owner<'a>(packages: &'a Packages, file: &str) -> Option<&'a str> {
+    let containing = packages.iter().filter(|(_, package)| file.starts_with(&package.folder));
+    containing.max_by_key(|(_, package)| package.folder.len()).map(|(name, _)| name.as_str())
+}
+
+/// The packages whose tests can have another result.
+fn affected<'a>(packages: &'a Packages, files: &[String]) -> BTreeSet<&'a str> {
+    let owners: Option<Vec<&str>> = files.iter().map(|file| owner(packages, file)).collect();
+    let Some(mut next) = owners else {
+        return packages.keys().map(String::as_str).collect();
+    };
+    let mut rebuilt = BTreeSet::new();
+    let mut tested = BTreeSet::new();
+    while let Some(changed) = next.pop() {
+        if !rebuilt.insert(changed) {
+            continue;
+        }
+        for (name, package) in packages {
+            if package.uses.contains(changed) {
+                next.push(name);
+            } else if package.tests_use.contains(changed) {
+                // The users of this package do not contain its tests.
+                tested.insert(name.as_str());
+            }
+        }
+    }
+    &rebuilt | &tested
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn affected_by(file: &str) -> BTreeSet<String> {
+        let packages = read_packages().unwrap();
+        affected(&packages, &[file.to_owned()]).into_iter().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn a_change_affects_the_users_of_its_package_and_the_tests_of_their_programs() {
+        let affected = affected_by("node/crates/mvcc/src/lib.rs");
+        for package in ["mvcc", "apply", "server", "sim", "quorate", "e2e"] {
+            assert!(affected.contains(package), "{package}");
+        }
+        for package in ["backend", "wal", "http2", "planner"] {
+            assert!(!affected.contains(package), "{package}");
+        }
+    }
+
+    #[test]
+    fn a_package_for_tests_affects_only_the_tests_that_use_it() {
+        let affected = affected_by("tests/fuzz/src/lib.rs");
+        assert!(affected.contains("wal") && !affected.contains("sim"), "{affected:?}");
+    }
+
+    #[test]
+    fn a_file_outside_of_the_packages_affects_all() {
+        assert_eq!(affected_by("Cargo.lock").len(), read_packages().unwrap().len());
+    }
+
+    #[test]
+    fn the_started_programs_exist() {
+        let packages = read_packages().unwrap();
+        for (starter, programs) in STARTS {
+            for name in programs.iter().chain([starter]) {
+                assert!(packages.contains_key(*name), "{name}");
+            }
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! `qualify`: runs everything that a release must pass, and records each pass (passes.rs).
+//!
+//! Only a whole suite counts: all its rounds, without a budget and without a skipped test. The table
+//! is written after each pass, so the next run continues with the suites that have not passed on
+//! this code. A failure does not stop the other suites.
+
+use std::time::{Duration, Instant};
+
+use crate::passes::{self, Pass, Passes};
+use crate::{Result, more, steps};
+
+/// The suites that are targets of `make`, by their names in the table.
+const BEFORE_LONG_SUITES: &[(&str, &[&str])] = &[("test-all", &["check", "test-all"])];
+const AFTER_LONG_SUITES: &[(&str, &[&str])] = &[
+    ("test-profiles", &["test-profiles"]),
+    ("bench", &["bench"]),
+    ("bench-size", &["bench-size"]),
+    ("bench-backup", &["bench-backup"]),
+    ("bench-operator", &["bench-operator"]),
+    // The other half of `make test-kube` consists of long suites, which have their own rows.
+    ("test-kube", &["kube-scenarios"]),
+    ("test-release", &["release", "test-release"]),
+];
+
+/// Variables of the tests that do not change what they check.
+const HARMLESS_VARIABLES: &[&str] =
+    &["QUORATE_TESTS", "QUORATE_KUBE_DIR", "QUORATE_KUBE_NO_INSTALL"];
+
+/// The length of a commit hash in the table, as in `quorate --version`.
+const HASH_DIGITS: usize = 10;
+
+/// `cargo xtask qualify [SUITE..]`
+pub(crate) fn command(chosen: &[String]) -> Result<()> {
+    let all = names();
+    if let Some(unknown) = chosen.iter().find(|name| !all.contains(&name.as_str())) {
+        return Err(format!("unknown suite {unknown:?}, expected {}", all.join(", ")));
+    }
+    let variables = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    if let Some(variable) = variables.into_iter().find(|name| changes_tests(name)) {
+        return Err(format!("{variable} is set, which can change what the tests check; unset it"));
+    }
+    let mut commit = steps::commit().ok_or("a pass belongs to a commit; run this in a clone")?;
+    commit.truncate(HASH_DIGITS);
+    is_checked_out(&commit)?;
+
+    let mut passes = Passes::read()?;
+    let wanted: Vec<&str> = match chosen {
+        [] => all.clone(),
+        _ => chosen.iter().map(String::as_str).collect(),
+    };
+    let has_passed = |passes: &Passes, suite: &str| passes.of(suite).is_some_and(Pass::holds);
+    let mut failed = Vec::new();
+    for suite in wanted {
+        if has_passed(&passes, suite) {
+            println!("== qualify: {suite} has already passed on this code");
+            continue;
+        }
+        println!("== qualify: {suite}");
+        let result = run(suite);
+        // The result of a suite during which the code changed belongs to no commit.
+        is_checked_out(&commit)?;
+        match result {
+            Ok(took) => {
+                println!("== qualify: {suite} passed in {}", passes::duration(took));
+                passes.record(suite, Pass { commit: commit.clone(), took });
+                passes.write(&all)?;
+            }
+            Err(error) => {
+                println!("== qualify: {suite} failed: {error}");
+                failed.push(suite);
+            }
+        }
+    }
+    let open: Vec<&str> = all.iter().copied().filter(|suite| !has_passed(&passes, suite)).collect();
+    println!(
+        "\nqualify: {} of {} suites have passed on this code",
+        all.len() - open.len(),
+        all.len()
+    );
+    if !open.is_empty() {
+        println!("qualify: not passed: {}", open.join(", "));
+    }
+    if failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", failed.join(", "))) }
+}
+
+/// All suites, in the order of a run and of the table.
+pub(crate) fn names() -> Vec<&'static str> {
+    let of = |targets: &'static [(&'static str, &[&str])]| targets.iter().map(|(name, _)| *name);
+    of(BEFORE_LONG_SUITES).chain(more::names()).chain(of(AFTER_LONG_SUITES)).collect()
+}
+
+/// For `tidy`: the table has a row for each suite, and no other.
+pub(crate) fn check_table() -> Result<Option<String>> {
+    let path = crate::paths::workspace().join(passes::FILE);
+    let page = Passes::read()?.page(&names());
+    let is_current = std::fs::read_to_string(path).is_ok_and(|text| text == page);
+    Ok((!is_current).then(|| {
+        format!(
+            "{} does not list the current suites; run `cargo xtask bless reference`",
+            passes::FILE
+        )
+    }))
+}
+
+/// Adds the rows of new suites, and removes those of deleted ones.
+pub(crate) fn update_table() -> Result<()> {
+    Passes::read()?.write(&names())
+}
+
+fn changes_tests(variable: &str) -> bool {
+    let is_of_tests = variable.starts_with("QUORATE_") || variable.starts_with("PROPTEST_");
+    is_of_tests && !HARMLESS_VARIABLES.contains(&variable)
+}
+
+fn is_checked_out(commit: &str) -> Result<()> {
+    match passes::changed_code(commit)?.first() {
+        None => Ok(()),
+        Some(file) => Err(format!(
+            "{file} differs from the commit {commit}, to which the passes belong; commit or undo \
+             the change, and run `make qualify` again"
+        )),
+    }
+}
+
+fn run(suite: &str) -> Result<Duration> {
+    let mut suites = BEFORE_LONG_SUITES.iter().chain(AFTER_LONG_SUITES);
+    let Some((_, targets)) = suites.find(|(name, _)| *name == suite) else {
+        return more::whole(suite);
+    };
+    let start = Instant::now();
+    let mut make = steps::in_workspace("make".as_ref());
+    // The arguments of `make qualify` must not reach these targets: ARGS=--quick would shorten them.
+    for variable in ["MAKEFLAGS", "MFLAGS", "ARGS", "IMAGES", "SUITES"] {
+        make.env_remove(variable);
+    }
+    steps::step(suite, make.env("QUORATE_TESTS", "all").args(*targets))?;
+    Ok(start.elapsed())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_target_that_tests_or_measures_is_a_part() {
+        let makefile = include_str!("../../Makefile");
+        let defined: Vec<&str> =
+            makefile.lines().filter_map(|line| Some(line.split_once(':')?.0)).collect();
+        let suites = BEFORE_LONG_SUITES.iter().chain(AFTER_LONG_SUITES);
+        for target in suites.flat_map(|(_, targets)| *targets) {
+            assert!(defined.contains(target), "the Makefile has no target {target}");
+        }
+        let names = names();
+        for target in defined {
+            // `test-all` contains the tests of `test` and `test-changed`.
+            let is_part = target.starts_with("bench") || target.starts_with("test-");
+            assert!(!is_part || target == "test-changed" || names.contains(&target), "{target}");
+        }
+    }
+
+    #[test]
+    fn suites_have_different_names() {
+        let names = names();
+        let different: std::collections::BTreeSet<_> = names.iter().collect();
+        assert_eq!(different.len(), names.len());
+    }
+
+    #[test]
+    fn variables_that_can_shorten_a_suite_are_rejected() {
+        for variable in ["QUORATE_MIGRATION_MB", "QUORATE_BIN", "PROPTEST_CASES"] {
+            assert!(changes_tests(variable), "{variable}");
+        }
+        assert!(!changes_tests("QUORATE_TESTS") && !changes_tests("PATH"));
+    }
+}
