@@ -27,5 +27,6 @@ pub use metrics::{metric, required_metric};
 pub use process::Process;
 pub use released::Release;
 pub use rng::Rng;
+pub use rustix::process::Signal;
 pub use tools::{Etcdctl, quorate, report_skipped_test, tool};
 pub use wait::eventually;

@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
+
 use crate::memory::Limit;
 use crate::ports;
-use crate::process::{Log, Process, SIGCONT, SIGTERM};
+use crate::process::{Log, Process};
 use crate::tools::{Etcdctl, quorate, tool};
 use crate::wait::eventually;
 
@@ -212,12 +214,12 @@ impl Member {
 
     /// Sends SIGTERM and waits for the process to exit. Returns its exit code.
     pub fn terminate(&mut self) -> Option<i32> {
-        self.process.as_ref()?.signal(SIGTERM);
+        self.process.as_ref()?.signal(Signal::TERM);
         self.wait_exit(STOP_TIMEOUT).code()
     }
 
     /// Sends a signal to the running process.
-    pub fn signal(&self, signal: i32) {
+    pub fn signal(&self, signal: Signal) {
         if let Some(process) = &self.process {
             process.signal(signal);
         }
@@ -230,7 +232,7 @@ impl Member {
 
     /// Ends a [`Member::pause`].
     pub fn resume(&self) {
-        self.process.as_ref().expect("the process runs").signal(SIGCONT);
+        self.process.as_ref().expect("the process runs").signal(Signal::CONT);
     }
 
     /// Whether the process was started, and the test has not seen its exit.

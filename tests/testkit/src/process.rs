@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-pub use libc::{SIGBUS, SIGCONT, SIGSTOP, SIGTERM};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::wait::eventually;
 
@@ -61,19 +61,15 @@ impl Process {
     }
 
     /// Sends a signal. Not public, because the ID of a reaped process may belong to another one.
-    #[expect(
-        unsafe_code,
-        reason = "kill(2) has no safe wrapper in std; the process is a child of the test"
-    )]
-    pub(crate) fn signal(&self, signal: i32) {
-        // SAFETY: kill takes two integers and accesses no memory.
-        let result = unsafe { libc::kill(self.id() as libc::pid_t, signal) };
-        assert_eq!(result, 0, "cannot send signal {signal} to process {}", self.id());
+    pub(crate) fn signal(&self, signal: Signal) {
+        if let Err(error) = kill_process(Pid::from_child(self), signal) {
+            panic!("cannot send {signal:?} to process {}: {error}", self.id());
+        }
     }
 
     /// Sends SIGSTOP, and waits until every thread has stopped.
     pub(crate) fn pause(&self) {
-        self.signal(SIGSTOP);
+        self.signal(Signal::STOP);
         let threads = format!("/proc/{}/task", self.id());
         eventually("a pause", PAUSE_TIMEOUT, || {
             for thread in std::fs::read_dir(&threads).expect("a child process").flatten() {

@@ -23,8 +23,7 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::lease_client::LeaseClient;
 use pb::watch_request::RequestUnion;
 use prost::Message;
-use testkit::process::{SIGCONT, SIGSTOP, SIGTERM};
-use testkit::{Cluster, Kind, Spec, eventually, metric, metrics, report_skipped_test};
+use testkit::{Cluster, Kind, Signal, Spec, eventually, metric, metrics, report_skipped_test};
 use tonic::transport::Endpoint;
 
 use crate::api::wire::framed;
@@ -262,14 +261,14 @@ fn a_connection_survives_bursts_of_small_frames_resets_and_errors() {
     assert!(created.iter().all(|response| response.created));
 
     // Calls time out while the member is paused.
-    member.signal(SIGSTOP);
+    member.signal(Signal::STOP);
     let mut burst = Burst::default();
     for call in 0..TIMED_OUT {
         let stream = 7 + 2 * call;
         burst = burst.call(stream, RANGE).frame(RST_STREAM, 0, stream, &CANCEL);
     }
     connection.send(burst);
-    member.signal(SIGCONT);
+    member.signal(Signal::CONT);
 
     // Values are too large, and the client receives the error while it is still sending.
     let first = 7 + 2 * TIMED_OUT;

@@ -5,7 +5,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use testkit::process::{Log, Process};
-use testkit::{Cluster, eventually, ports, tool};
+use testkit::{Cluster, Signal, eventually, ports, tool};
 
 /// Interval of the compactions by the API server; the default is five minutes. It is long enough
 /// for a watch to continue after a failover, and short enough for several compactions in a test.
@@ -160,17 +160,14 @@ fn error_of(output: &Output) -> String {
 }
 
 /// The process is killed when the thread that starts it ends, for whatever reason.
-#[expect(
-    unsafe_code,
-    reason = "std cannot set the parent-death signal; prctl(2) is safe between fork and exec"
-)]
+#[expect(unsafe_code, reason = "the signal can only be requested between fork and exec")]
 pub(crate) fn kill_with_thread(command: &mut Command) -> &mut Command {
     use std::os::unix::process::CommandExt as _;
     // SAFETY: prctl with these arguments is async-signal-safe and accesses no memory of this
     // process.
     unsafe {
         command.pre_exec(|| {
-            libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
+            let _ = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));
             Ok(())
         })
     }

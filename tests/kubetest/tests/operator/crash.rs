@@ -8,7 +8,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use testkit::{Rng, eventually};
+use testkit::{Rng, Signal, eventually};
 
 use crate::api_proxy::Cut;
 use crate::cluster::{Cluster, STEP, condition, names, spec};
@@ -454,14 +454,14 @@ fn a_paused_leader_changes_nothing_after_its_lease_expired() {
     let first_process = first.process().expect("the process runs");
     cluster.until("the first member", STEP, |object| object["status"]["target"].is_object());
     let second = Operator::start(world, &options);
-    first.signal(libc::SIGSTOP);
+    first.signal(Signal::STOP);
     cluster.until_ready(3, STEP * 3);
     let second_is_active = second.proxy.seen().iter().any(|seen| seen.is_change());
     assert!(second_is_active, "the second operator has changed nothing");
     cluster.scale(5);
     let before = first.proxy.seen().len();
     let resumed = Instant::now();
-    first.signal(libc::SIGCONT);
+    first.signal(Signal::CONT);
     eventually("the exit of the old leader", STEP, || {
         first.exited().map(|_| ()).ok_or_else(|| first.log())
     });

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use testkit::Signal;
 
 use crate::cluster::{Cluster, STEP, condition, names, reasons, spec};
 use crate::operator::{Operator, Options};
@@ -581,7 +582,7 @@ fn a_node_that_does_not_report_may_still_run_its_member() {
         .into_iter()
         .find_map(|(name, process)| (name == failed).then_some(process))
         .expect("the process exists");
-    world.kubelet.signal(n, &failed, libc::SIGCONT);
+    world.kubelet.signal(n, &failed, Signal::CONT);
     let etcdctl = testkit::Etcdctl::new(&[endpoint]).expect("etcdctl was found before");
     testkit::eventually("the end of the old member", STEP, || {
         for words in [&["get", "a"][..], &["put", "a", "1"]] {

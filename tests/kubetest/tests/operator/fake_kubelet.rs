@@ -29,7 +29,9 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::runtime::{WatchStreamExt as _, reflector, watcher};
 use kube::{Api, Client, ResourceExt as _};
+use rustix::process::{Pid, kill_process};
 use serde_json::{Value, json};
+use testkit::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use self::status::{Report, Runs};
@@ -128,10 +130,10 @@ impl Kubelet {
 
     /// kill -9. The process is restarted.
     pub(crate) fn kill(&self, namespace: &str, pod: &str) {
-        self.signal(namespace, pod, libc::SIGKILL);
+        self.signal(namespace, pod, Signal::KILL);
     }
 
-    pub(crate) fn signal(&self, namespace: &str, pod: &str, signal: i32) {
+    pub(crate) fn signal(&self, namespace: &str, pod: &str, signal: Signal) {
         self.with(|state| {
             for running in state.running.values() {
                 if running.name == (namespace.to_owned(), pod.to_owned()) {
@@ -171,7 +173,7 @@ impl Kubelet {
             state.silent_nodes.insert((namespace.to_owned(), node.to_owned()));
             for running in state.running.values() {
                 if running.node == node && running.name.0 == namespace {
-                    running.signal(libc::SIGKILL);
+                    running.signal(Signal::KILL);
                 }
             }
         });
@@ -183,7 +185,7 @@ impl Kubelet {
             state.silent_nodes.insert((namespace.to_owned(), node.to_owned()));
             for running in state.running.values_mut() {
                 if running.node == node && running.name.0 == namespace {
-                    running.signal(libc::SIGSTOP);
+                    running.signal(Signal::STOP);
                     running.ready = false;
                 }
             }
@@ -195,7 +197,7 @@ impl Kubelet {
             state.silent_nodes.remove(&(namespace.to_owned(), node.to_owned()));
             for running in state.running.values() {
                 if running.node == node && running.name.0 == namespace {
-                    running.signal(libc::SIGCONT);
+                    running.signal(Signal::CONT);
                 }
             }
         });
@@ -726,10 +728,10 @@ impl Kubelet {
             }
             match running.terminated_at {
                 None => {
-                    running.signal(libc::SIGTERM);
+                    running.signal(Signal::TERM);
                     running.terminated_at = Some(Instant::now());
                 }
-                Some(at) if at.elapsed() > grace => running.signal(libc::SIGKILL),
+                Some(at) if at.elapsed() > grace => running.signal(Signal::KILL),
                 Some(_) => {}
             }
             false
@@ -823,15 +825,10 @@ impl Running {
         self.check_exit();
     }
 
-    #[expect(
-        unsafe_code,
-        reason = "kill(2) has no safe wrapper in std; the process is a child of the test"
-    )]
-    fn signal(&self, signal: i32) {
+    fn signal(&self, signal: Signal) {
         if let Some(child) = &self.child {
-            // SAFETY: kill takes two integers and accesses no memory. The child was not waited for,
-            // so its ID is not reused.
-            unsafe { libc::kill(child.id() as libc::pid_t, signal) };
+            // The child was not waited for, so its ID is not reused.
+            let _ = kill_process(Pid::from_child(child), signal);
         }
     }
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use testkit::eventually;
 use testkit::pki::Request;
+use testkit::{Signal, eventually};
 
 use crate::api_proxy::Cut;
 use crate::cluster::{Cluster, STEP, condition, names, spec};
@@ -367,10 +367,10 @@ fn the_source_serves_while_all_new_members_hang_and_after_a_deletion() {
         }
     };
     until_service(&cluster, true);
-    signal_all(libc::SIGSTOP);
+    signal_all(Signal::STOP);
     until_service(&cluster, false);
     clients.take_gaps();
-    signal_all(libc::SIGCONT);
+    signal_all(Signal::CONT);
     until_service(&cluster, true);
 
     cluster.kubectl(&["delete", "qc", "q", "--timeout=180s"]);

@@ -11,6 +11,7 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use serde_json::{Value, json};
+use testkit::Signal;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Endpoint;
@@ -58,7 +59,7 @@ fn failing_members_fire_alerts_and_the_dashboard_has_data() {
         }
     });
     drop(prometheus.assert_fires(&["etcdMemberCommunicationSlow"], || throttle(&cluster, "q-2")));
-    world.kubelet.signal(n, "q-2", libc::SIGCONT);
+    world.kubelet.signal(n, "q-2", Signal::CONT);
 
     // A pending Pod is no target, so only the other members show that it is missing.
     let evict = |member: &str| {
@@ -276,7 +277,7 @@ fn throttle(cluster: &Cluster, member: &'static str) -> JoinSet<()> {
     let world = cluster.world();
     let namespace = cluster.ns.name.clone();
     let pulses = async move {
-        for (signal, ms) in [(libc::SIGSTOP, 700), (libc::SIGCONT, 50)].into_iter().cycle() {
+        for (signal, ms) in [(Signal::STOP, 700), (Signal::CONT, 50)].into_iter().cycle() {
             world.kubelet.signal(&namespace, member, signal);
             sleep(Duration::from_millis(ms)).await;
         }

@@ -6,8 +6,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use rustix::process::{Pid, kill_process};
 use serde_json::json;
-use testkit::metrics;
+use testkit::{Signal, metrics};
 
 use crate::api_proxy::{ApiProxy, Cut};
 use crate::control::kill_with_thread;
@@ -107,15 +108,10 @@ impl Operator {
         }
     }
 
-    #[expect(
-        unsafe_code,
-        reason = "kill(2) has no safe wrapper in std; the process is a child of the test"
-    )]
-    pub(crate) fn signal(&self, signal: i32) {
+    pub(crate) fn signal(&self, signal: Signal) {
         if let Some(child) = &self.child {
-            // SAFETY: kill takes two integers and accesses no memory. The child was not waited for,
-            // so its ID is not reused.
-            unsafe { libc::kill(child.id() as libc::pid_t, signal) };
+            // The child was not waited for, so its ID is not reused.
+            let _ = kill_process(Pid::from_child(child), signal);
         }
     }
 

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use clients::{Clients, Operation};
 use leases::Holders;
-use testkit::{Cluster, Kind, Rng, Spec, eventually, report_skipped_test, tool};
+use testkit::{Cluster, Kind, Rng, Signal, Spec, eventually, report_skipped_test, tool};
 use watcher::{Event, Watched, Watcher};
 
 const CLIENTS: usize = 30;
@@ -107,9 +107,9 @@ fn a_history_under_kills_is_linearizable_and_watches_are_complete() {
 /// Pauses the leader until another one is elected and all leases have expired by its own clock.
 fn pause_leader(cluster: &Cluster) {
     let leader = &cluster.members[cluster.leader()];
-    leader.signal(libc::SIGSTOP);
+    leader.signal(Signal::STOP);
     std::thread::sleep(LEADER_PAUSE);
-    leader.signal(libc::SIGCONT);
+    leader.signal(Signal::CONT);
 }
 
 /// For each of these times, the duration until the first acknowledgement of a write that began

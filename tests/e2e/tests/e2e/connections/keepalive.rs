@@ -148,7 +148,7 @@ fn a_member_that_stops_serves_the_calls_that_were_on_their_way() {
         let mut client = server.connect();
         client.send(&Burst::default().call(1, RANGE));
         assert_eq!(client.probe(3), Outcome::Served);
-        server.member().signal(SIGTERM);
+        server.member().signal(Signal::TERM);
         assert_eq!(go_away(&mut client), (LARGEST, 0), "{kind:?}");
         let ping = next(&mut client, &[PING]);
         // The client has started this call before it has read GOAWAY.

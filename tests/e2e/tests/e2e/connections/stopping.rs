@@ -2,7 +2,7 @@
 
 use std::process::{Child, Command, Stdio};
 
-use testkit::tool;
+use testkit::{Signal, tool};
 
 use super::*;
 use crate::membership::id_of;
@@ -93,7 +93,7 @@ fn watches_continue_on_another_member_after_a_removal_or_a_stop() {
             let id = id_of(&etcdctl, &cluster.members[leaving].peer_url);
             etcdctl.ok(&["--command-timeout=30s", "member", "remove", &id]);
         } else {
-            cluster.members[leaving].signal(SIGTERM);
+            cluster.members[leaving].signal(Signal::TERM);
         }
         let mut kinds = std::iter::repeat_with(|| connection.next().kind);
         let first = kinds.find(|kind| [GOAWAY, HEADERS, RST_STREAM].contains(kind));
@@ -150,7 +150,7 @@ fn a_stopping_member_completes_large_responses_and_snapshots() {
     let connections = finite.map(begin);
     let mut unread_watch = begin(Burst::default().call(1, WATCH).message(1, &watch_of("k")));
 
-    member.signal(SIGTERM);
+    member.signal(Signal::TERM);
     // The member does not wait for this client, so the others now have had the same time.
     let _ = unread_watch.0.read_to_end(&mut Vec::new());
     for (number, mut connection) in connections.into_iter().enumerate() {

@@ -1,6 +1,7 @@
 //! Exit codes and signals, on which supervisors act, compared with etcd's.
 
 use std::os::unix::net::UnixDatagram;
+use std::process::Command;
 
 use testkit::{Cluster, Spec, report_skipped_test};
 
@@ -16,7 +17,10 @@ fn signals_that_etcd_ignores_do_not_end_a_member() {
         let mut cluster = Cluster::start(&Spec::of(kind, 1))?;
         let member = &mut cluster.members[0];
         for signal in IGNORED {
-            member.signal(signal);
+            // `Signal` has no values for real-time signals.
+            let kill = format!("kill -{signal} {}", member.pid().expect("the member runs"));
+            let status = Command::new("sh").args(["-c", &kill]).status().expect("a shell");
+            assert!(status.success(), "{kill}");
         }
         member.etcdctl().ok(&["put", "k", "v"]);
         assert_eq!(member.exited(), None, "{kind:?}");

@@ -7,8 +7,7 @@ use std::process::Command;
 
 use api::etcdserverpb as pb;
 use serde_json::Value;
-use testkit::process::{SIGBUS, SIGTERM};
-use testkit::{Cluster, Kind, Member, Spec, report_skipped_test, required_metric};
+use testkit::{Cluster, Kind, Member, Signal, Spec, report_skipped_test, required_metric};
 
 use super::{MISSING, exit_of, lines, on_both, through_shell};
 use crate::load::{client, runtime};
@@ -60,7 +59,7 @@ fn an_unread_log_stops_neither_the_member_nor_another_output() {
     assert!(lines(member, "apply request took too long").len() > 90);
 
     // The reader returns only after the signal.
-    member.signal(SIGTERM);
+    member.signal(Signal::TERM);
     let text = std::io::read_to_string(pipe).expect("the log is text");
     assert_eq!(exit_of(member).code(), Some(0));
     let mut written = 0;
@@ -80,7 +79,7 @@ fn an_unread_log_stops_neither_the_member_nor_another_output() {
 #[test]
 fn an_unread_log_does_not_prevent_the_exit() {
     let mut stopping = Vec::new();
-    for signal in [SIGTERM, SIGBUS] {
+    for signal in [Signal::TERM, Signal::BUS] {
         let Some((cluster, pipe)) = start_with_pipe() else {
             return report_skipped_test("exit_with_unread_log", MISSING);
         };
@@ -89,7 +88,7 @@ fn an_unread_log_does_not_prevent_the_exit() {
         stopping.push((cluster, pipe));
     }
     assert_eq!(exit_of(&mut stopping[0].0.members[0]).code(), Some(0));
-    assert_eq!(exit_of(&mut stopping[1].0.members[0]).signal(), Some(SIGBUS));
+    assert_eq!(exit_of(&mut stopping[1].0.members[0]).signal(), Some(Signal::BUS.as_raw()));
 }
 
 #[test]

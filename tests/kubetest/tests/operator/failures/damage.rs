@@ -10,6 +10,7 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use serde_json::json;
+use testkit::Signal;
 use tonic::transport::{Channel, Endpoint};
 
 use super::{claim_uid, follower, start_three};
@@ -217,14 +218,14 @@ fn members_with_different_data_are_found_and_replaced() {
     };
     let passed = "initial corruption checking passed";
     let before = world.kubelet.log(n, &corrupt).matches(passed).count();
-    signal(libc::SIGSTOP);
+    signal(Signal::STOP);
     world.kubelet.allow_start(n, &corrupt);
     testkit::eventually("a check without responses", STEP, || {
         let log = world.kubelet.log(n, &corrupt);
         let more = log.matches(passed).count() > before;
         more.then_some(()).ok_or(log)
     });
-    signal(libc::SIGCONT);
+    signal(Signal::CONT);
     cluster.until_ready(3, STEP);
     let etcdctl = cluster.etcdctl();
     let revision = etcdctl.json(&["get", "kept"])["header"]["revision"].to_string();
