@@ -9,13 +9,11 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::ErrorKind;
-use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use crate::{Result, gofail, packaged, paths, releases, steps};
+use crate::{Result, gofail, install, packaged, paths, releases, steps};
 
 /// Programs of one Go module that are built together.
 struct Toolset {
@@ -448,7 +446,7 @@ fn ensure_one(set: &Toolset, go: &Result<String>) -> Result<()> {
         Err(missing) => find_built(set, &cache)?.ok_or_else(|| missing.clone())?,
     };
     for program in set.programs {
-        link(&built.join(program.name), &links.join(program.name))?;
+        install::link(&built.join(program.name), &links.join(program.name))?;
     }
     Ok(())
 }
@@ -577,26 +575,4 @@ fn find_built(set: &Toolset, cache: &Path) -> Result<Option<PathBuf>> {
     });
     found.sort();
     Ok(found.pop())
-}
-
-/// Makes `at` a link to `file`. The new link is created under another name and renamed, so that
-/// tests that run concurrently always find a link.
-pub(crate) fn link(file: &Path, at: &Path) -> Result<()> {
-    if let Some(dir) = at.parent() {
-        fs::create_dir_all(dir)
-            .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
-    }
-    if fs::read_link(at).is_ok_and(|target| target == file) {
-        return Ok(());
-    }
-    let new = at.with_extension(format!("new-{}", std::process::id()));
-    match fs::remove_file(&new) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            return Err(format!("cannot remove {}: {error}", new.display()));
-        }
-        _ => {}
-    }
-    symlink(file, &new)
-        .and_then(|()| fs::rename(&new, at))
-        .map_err(|error| format!("cannot link {} to {}: {error}", at.display(), file.display()))
 }
