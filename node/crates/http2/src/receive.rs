@@ -1,6 +1,6 @@
 //! Input: its division into frames, the limits on it, and the frames that control the connection.
 //!
-//! Input may end at any byte. [`Reader`] has the position:
+//! Input may end at any byte. [`crate::reader::Reader`] has the position:
 //!
 //! ```text
 //!                  ┌──────────────────────────────────────────────────┐
