@@ -201,7 +201,9 @@ async fn at_once(cluster: &Cluster) -> BTreeMap<String, usize> {
 /// continues to serve clients.
 #[test]
 fn thousands_of_rejected_calls_neither_block_the_cluster_nor_fill_the_log() {
-    let Some(mut cluster) = Cluster::start(&Spec::of(Kind::Quorate, 3)) else {
+    // As in etcd, each slow call is logged, and the machine's speed decides how many are slow.
+    let spec = Spec::of(Kind::Quorate, 3).flag("--warning-unary-request-duration=1m");
+    let Some(mut cluster) = Cluster::start(&spec) else {
         return report_skipped_test("membership_flood", MISSING);
     };
     wait_connected(&cluster);
