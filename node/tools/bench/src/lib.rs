@@ -135,7 +135,7 @@ fn case(arguments: &[String]) -> Result<Case> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use local::cluster::{Cluster, Options, free_block};
+    use local::cluster::{Cluster, Options};
     use std::time::{Duration, Instant};
 
     fn run(endpoint: &str, command: &str) -> load::Outcome {
@@ -154,7 +154,7 @@ mod tests {
             );
         };
         let dir = tempfile::tempdir().unwrap();
-        let base_port = free_block(27_400, 1).unwrap();
+        let base_port = testkit::ports::consecutive(2);
         let mut cluster = Cluster::prepare(&Options {
             program,
             members: 1,

@@ -99,9 +99,6 @@ impl Drop for Local {
     }
 }
 
-/// Above the ports of other tests, below the ephemeral ports.
-const BASE_PORT: u16 = 27_600;
-
 /// The file that receives standard error.
 const STDERR: &str = "stderr";
 
@@ -111,17 +108,19 @@ fn flags(members: u16, base_port: u16) -> Vec<String> {
 
 #[test]
 fn signals_kill_the_leader_restart_it_and_stop_the_cluster() {
-    let _taken = TcpListener::bind(("127.0.0.1", BASE_PORT + 1));
-    let mut local = Local::start(&flags(3, BASE_PORT));
+    // Six ports for three members, twice.
+    let base_port = testkit::ports::consecutive(12);
+    let _taken = TcpListener::bind(("127.0.0.1", base_port + 1));
+    let mut local = Local::start(&flags(3, base_port));
 
     let ports = local.ports();
     assert!(
-        ports.len() == 3 && ports[0] >= BASE_PORT + 6,
+        ports.len() == 3 && ports[0] >= base_port + 6,
         "{ports:?}: a port of the first block is in use"
     );
     let stderr = format!(
-        "some of the ports {BASE_PORT} to {} are in use; using {} and up",
-        BASE_PORT + 5,
+        "some of the ports {base_port} to {} are in use; using {} and up",
+        base_port + 5,
         ports[0]
     );
     assert_eq!(local.stderr().lines().next(), Some(stderr.as_str()));
@@ -165,7 +164,7 @@ fn a_kept_directory_restarts_its_cluster_and_rejects_other_flags() {
         flags.push(folder.clone());
         flags
     };
-    let mut local = Local::start(&in_folder(flags(1, BASE_PORT + 100)));
+    let mut local = Local::start(&in_folder(flags(1, testkit::ports::consecutive(2))));
     let ports = local.ports();
     let term = |line: &str| -> u64 {
         let (_, rest) = line.split_once("  term ").unwrap();
