@@ -7,14 +7,14 @@ use std::thread;
 use std::time::Instant;
 
 /// Duration of [`work`] on two idle cores of the reference machine, on which the times in
-/// `suites.rs` were measured.
-const REFERENCE_S: f64 = 0.1;
+/// `suites.rs` were measured. This program is not optimised.
+const REFERENCE_S: f64 = 0.17;
 
 /// The tests use two cores too.
 const THREADS: usize = 2;
 
-/// The count of numbers that each thread sorts: more than fit into the CPU caches.
-const NUMBERS: u64 = 1 << 20;
+/// The count of numbers that each thread sorts: more than fit into the cache of one core.
+const NUMBERS: u64 = 1 << 18;
 
 /// The factor by which this machine is slower than the reference machine; at least 1.
 ///
