@@ -10,12 +10,16 @@ use serde_json::Value;
 
 use crate::{Result, passes, steps, suites};
 
-/// The packages whose tests start the programs of other packages, which no manifest shows.
-const STARTS: &[(&str, &[&str])] = &[
+/// The packages whose tests start the programs or read the files of other packages, which no
+/// manifest shows.
+const HIDDEN_USES: &[(&str, &[&str])] = &[
     ("conformance", &["quorate"]),
+    ("crd", &["planner"]),
     ("e2e", &["quorate", "quorate-backup"]),
     ("kubetest", &["kubectl-quorate", "quorate", "quorate-backup", "quorate-operator"]),
+    ("local", &["quorate"]),
     ("robustness", &["quorate"]),
+    ("x509", &["jwt", "tls"]),
 ];
 
 #[derive(Default)]
@@ -71,8 +75,8 @@ fn read_packages() -> Result<Packages> {
             let used = if is_for_tests { &mut package.tests_use } else { &mut package.uses };
             used.insert(text(&dependency["name"]));
         }
-        for (_, programs) in STARTS.iter().filter(|(starter, _)| *starter == name) {
-            package.tests_use.extend(programs.iter().map(|program| (*program).to_owned()));
+        for (_, used) in HIDDEN_USES.iter().filter(|(user, _)| *user == name) {
+            package.tests_use.extend(used.iter().map(|used| (*used).to_owned()));
         }
         packages.insert(name, package);
     }
@@ -121,7 +125,7 @@ mod tests {
     #[test]
     fn a_change_affects_the_users_of_its_package_and_the_tests_of_their_programs() {
         let affected = affected_by("node/crates/mvcc/src/lib.rs");
-        for package in ["mvcc", "apply", "server", "sim", "quorate", "e2e"] {
+        for package in ["mvcc", "apply", "server", "sim", "quorate", "local", "e2e"] {
             assert!(affected.contains(package), "{package}");
         }
         for package in ["backend", "wal", "http2", "planner"] {
@@ -141,10 +145,10 @@ mod tests {
     }
 
     #[test]
-    fn the_started_programs_exist() {
+    fn the_packages_of_the_hidden_uses_exist() {
         let packages = read_packages().unwrap();
-        for (starter, programs) in STARTS {
-            for name in programs.iter().chain([starter]) {
+        for (user, used) in HIDDEN_USES {
+            for name in used.iter().chain([user]) {
                 assert!(packages.contains_key(*name), "{name}");
             }
         }
