@@ -10,7 +10,7 @@ use crate::passes::{self, Pass, Passes};
 use crate::{Result, more, steps};
 
 /// The suites that are targets of `make`, by their names in the table.
-const BEFORE_LONG_SUITES: &[(&str, &[&str])] = &[("test-all", &["check", "test-all"])];
+const BEFORE_LONG_SUITES: &[(&str, &[&str])] = &[("test-all", &["test-all"])];
 const AFTER_LONG_SUITES: &[(&str, &[&str])] = &[
     ("test-profiles", &["test-profiles"]),
     ("bench", &["bench"]),
@@ -50,6 +50,10 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
     };
     let has_passed = |passes: &Passes, suite: &str| passes.of(suite).is_some_and(Pass::holds);
     let mut failed = Vec::new();
+    // Every time: it is short, and reads the pages whose changes do not invalidate a pass.
+    if chosen.is_empty() && make("check", &["check"]).is_err() {
+        failed.push("check");
+    }
     for suite in wanted {
         if has_passed(&passes, suite) {
             println!("== qualify: {suite} has already passed on this code");
@@ -124,16 +128,20 @@ fn is_checked_out(commit: &str) -> Result<()> {
 
 fn run(suite: &str) -> Result<Duration> {
     let mut suites = BEFORE_LONG_SUITES.iter().chain(AFTER_LONG_SUITES);
-    let Some((_, targets)) = suites.find(|(name, _)| *name == suite) else {
-        return more::whole(suite);
-    };
+    match suites.find(|(name, _)| *name == suite) {
+        Some((_, targets)) => make(suite, targets),
+        None => more::whole(suite),
+    }
+}
+
+fn make(name: &str, targets: &[&str]) -> Result<Duration> {
     let start = Instant::now();
     let mut make = steps::in_workspace("make".as_ref());
     // The arguments of `make qualify` must not reach these targets: ARGS=--quick would shorten them.
     for variable in ["MAKEFLAGS", "MFLAGS", "ARGS", "IMAGES", "SUITES"] {
         make.env_remove(variable);
     }
-    steps::step(suite, make.env("QUORATE_TESTS", "all").args(*targets))?;
+    steps::step(name, make.env("QUORATE_TESTS", "all").args(targets))?;
     Ok(start.elapsed())
 }
 

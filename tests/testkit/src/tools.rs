@@ -34,6 +34,8 @@ pub fn quorate() -> PathBuf {
 }
 
 /// Reports that a test was skipped. The test runner prints the reasons at its end.
+///
+/// # Panics With `QUORATE_TESTS=all` outside of the test runner, where nothing else would notice.
 pub fn report_skipped_test(test: &str, reason: &str) {
     eprintln!("skipped: {test}: {reason}");
     if let Some(path) = std::env::var_os("QUORATE_SKIPPED_FILE") {
@@ -44,6 +46,8 @@ pub fn report_skipped_test(test: &str, reason: &str) {
             .open(path)
             .and_then(|mut file| file.write_all(line.as_bytes()))
             .expect("the file of QUORATE_SKIPPED_FILE is writable");
+    } else if std::env::var("QUORATE_TESTS").is_ok_and(|value| value == "all") {
+        panic!("QUORATE_TESTS=all is set, but {test} cannot run: {reason}");
     }
 }
 
