@@ -75,7 +75,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: false,
         failpoints: false,
     },
-    // One minute for each of the fuzz targets, with new seeds.
+    // Three minutes for each of the fuzz targets, with new seeds; most parsers are not optimised.
     LongSuite {
         name: "fuzz",
         packages: &[
@@ -93,10 +93,10 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         only: &["fuzz::"],
         seeds: Seeds::Usual { most: 20_000 },
         cases: 0,
-        environment: &[("QUORATE_FUZZ_S", "60")],
+        environment: &[("QUORATE_FUZZ_S", "180")],
         at_once: 7,
         rounds: 1,
-        test_max_s: 300,
+        test_max_s: 600,
         only_without_budget: false,
         failpoints: false,
     },
