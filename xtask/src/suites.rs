@@ -25,7 +25,7 @@ use crate::{Result, paths, speed, steps, tools};
 pub(crate) struct Suite {
     pub(crate) name: &'static str,
     tier: Tier,
-    /// Wall time on two cores of the reference machine, without building. The sum of the budgets is
+    /// Wall time on two cores of the reference machine, without building. The sum of a tier is
     /// limited, so a suite that needs more takes it from another.
     budget_s: u64,
     packages: Packages,
@@ -73,7 +73,7 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "fast",
         tier: Tier::Core,
-        budget_s: 85,
+        budget_s: 190,
         packages: Packages::Rest,
         needs: &[],
         also_uses: &["certificates", "etcd"],
@@ -86,7 +86,7 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "membership",
         tier: Tier::Core,
-        budget_s: 80,
+        budget_s: 100,
         packages: Packages::Modules(&[
             ("e2e", &["membership::", "start::", "explain::", "recover::"]),
             ("robustness", &["walks::"]),
@@ -101,12 +101,12 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "store",
         tier: Tier::Core,
-        budget_s: 210,
+        budget_s: 380,
         packages: Packages::These(&["e2e"]),
         needs: &["etcd", "etcd-3.5.16", "etcd-3.5.35", "etcd-last-release"],
         also_uses: &[],
         at_once: 1,
-        threads: 4,
+        threads: 6,
         joins_previous: false,
     },
     // One minute of kills; the Porcupine checker verifies that the history is linearizable.
@@ -681,11 +681,16 @@ mod tests {
         assert_eq!(panics(output), "\n   'a' panicked at a.rs:1:\n   left: 1");
     }
 
+    /// The builds take the other half of the 20 minutes of a first `make test`.
     #[test]
-    fn the_budgets_add_up_to_at_most_twenty_minutes() {
-        const SUITES_S_MAX: u64 = 20 * 60;
-        let sum: u64 = SUITES.iter().map(|suite| suite.budget_s).sum();
-        assert!(sum <= SUITES_S_MAX, "{sum} s of {SUITES_S_MAX} s");
+    fn the_budgets_of_the_tiers_add_up_to_at_most_ten_and_fifteen_minutes() {
+        for (tier, sum_s_max) in [("--core", 10 * 60), ("--large", 15 * 60)] {
+            let suites = select(&[tier.to_owned()]).unwrap();
+            let groups = suites.chunk_by(|first, second| run_together(first, second));
+            let longest = |group: &[&Suite]| group.iter().map(|suite| suite.budget_s).max();
+            let sum_s: u64 = groups.filter_map(longest).sum();
+            assert!(sum_s <= sum_s_max, "{tier}: {sum_s} s of {sum_s_max} s");
+        }
     }
 
     #[test]
