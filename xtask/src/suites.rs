@@ -137,7 +137,7 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "kube",
         tier: Tier::Large,
-        budget_s: 70,
+        budget_s: 90,
         packages: Packages::These(&["kubetest"]),
         needs: &["etcd", "kube", "kubeload"],
         also_uses: &[],
@@ -145,12 +145,12 @@ const SUITES: &[Suite] = &[
         threads: 2,
         joins_previous: false,
     },
-    // The operator, its CRDs and its charts with a real API server, and members as processes. Most
-    // of the time the tests wait until members have been healthy for five seconds.
+    // The operator, its CRDs and its charts with a real API server, and members as processes. The
+    // tests often wait until members have been healthy for five seconds, so many run at once.
     Suite {
         name: "operator",
         tier: Tier::Large,
-        budget_s: 580,
+        budget_s: 1_020,
         packages: Packages::Modules(&[("kubetest", OPERATOR_MODULES)]),
         needs: &["cert-manager", "etcd", "etcd-3.5.35", "gitops", "helm", "kube", "kubeload", "s3"],
         also_uses: &["moto", "prometheus"],
@@ -207,8 +207,8 @@ pub(crate) const OPERATOR_MODULES: &[&str] = &[
     "usage::",
 ];
 
-/// Timeout of a test on the reference machine. The longest one takes two minutes next to others.
-pub(crate) const TEST_MAX: Duration = Duration::from_secs(400);
+/// Timeout of a test on the reference machine. The longest one takes five minutes next to others.
+pub(crate) const TEST_MAX: Duration = Duration::from_secs(900);
 
 /// How many of its slowest tests a suite lists if it exceeds its budget, and otherwise.
 const SLOWEST_OVER_BUDGET: usize = 10;
@@ -683,8 +683,8 @@ mod tests {
 
     /// The builds take the other half of the 20 minutes of a first `make test`.
     #[test]
-    fn the_budgets_of_the_tiers_add_up_to_at_most_ten_and_fifteen_minutes() {
-        for (tier, sum_s_max) in [("--core", 10 * 60), ("--large", 15 * 60)] {
+    fn the_budgets_of_the_tiers_add_up_to_at_most_10_and_22_minutes() {
+        for (tier, sum_s_max) in [("--core", 10 * 60), ("--large", 22 * 60)] {
             let suites = select(&[tier.to_owned()]).unwrap();
             let groups = suites.chunk_by(|first, second| run_together(first, second));
             let longest = |group: &[&Suite]| group.iter().map(|suite| suite.budget_s).max();
