@@ -101,12 +101,12 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "store",
         tier: Tier::Core,
-        budget_s: 380,
+        budget_s: 410,
         packages: Packages::These(&["e2e"]),
         needs: &["etcd", "etcd-3.5.16", "etcd-3.5.35", "etcd-last-release"],
         also_uses: &[],
         at_once: 1,
-        threads: 6,
+        threads: 4,
         joins_previous: false,
     },
     // One minute of kills; the Porcupine checker verifies that the history is linearizable.
