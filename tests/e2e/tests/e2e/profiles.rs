@@ -28,7 +28,9 @@ fn go_tool_pprof_reads_a_profile_of_a_member_under_load() {
     // A busy machine may leave the member too little time for these samples.
     eventually("a profile with names", TIMEOUT, || {
         let output = Command::new("go")
-            .args(["tool", "pprof", "-top", "-nodefraction=0", "-seconds=1", &url])
+            .args(["tool", "pprof", "-top", "-nodefraction=0", "-seconds=1"])
+            // By default the tool leaves the member five seconds to resolve the names.
+            .args(["-timeout=60", &url])
             .env("PPROF_TMPDIR", cluster.dir())
             .output()
             .expect("go starts");

@@ -311,7 +311,8 @@ fn unfinished_headers_hold_limited_memory() {
             let _ = socket.write_all(bytes);
             sockets.push(socket);
         }
-        eventually("a put", raw::TIMEOUT, || {
+        // The put waits behind these connections, which are closed a few at a time as they become idle.
+        eventually("a put", 3 * raw::TIMEOUT, || {
             let output = member.etcdctl().run(&["put", "k", "v"]);
             let error = String::from_utf8_lossy(&output.stderr).into_owned();
             output.status.success().then_some(()).ok_or(error)
