@@ -43,6 +43,9 @@
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
+# The same packages for all benchmarks and for the long suites, so that the member is compiled once.
+BUILD_RELEASE = cargo build --release --package quorate --package quorate-backup
+
 # $(call need,PROGRAM,HOW TO INSTALL IT)
 need = @command -v $(1) >/dev/null 2>&1 || { echo "$(1) is not installed or not on PATH; install it: $(2)" >&2; exit 1; }
 
@@ -85,15 +88,15 @@ chaos-membership: need-rust
 
 test-profiles: need-rust need-go
 	@cargo xtask tools etcd
-	cargo build --release --package quorate
+	$(BUILD_RELEASE) --bin quorate
 	QUORATE_BIN=$(abspath $(TARGET))/release/quorate cargo test --workspace --test e2e profiles::
 
 bench: need-rust tools
-	cargo build --release --package quorate
+	$(BUILD_RELEASE) --bin quorate
 	@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" exec $(TARGET)/release/quorate bench compare $(ARGS)
 
 bench-size: need-rust tools
-	cargo build --release --package quorate --package quorate-backup
+	$(BUILD_RELEASE)
 	@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" exec $(TARGET)/release/quorate bench size \
 		--backup-program $(TARGET)/release/quorate-backup $(ARGS)
 
@@ -102,7 +105,7 @@ bench-operator: need-rust need-go
 
 bench-backup: need-rust need-go
 	@cargo xtask tools etcd s3
-	cargo build --release --package quorate --package quorate-backup
+	$(BUILD_RELEASE)
 	QUORATE_OPERATOR=whole QUORATE_BIN=$(abspath $(TARGET))/release/quorate \
 	cargo test --workspace --test operator backup::bench -- --nocapture
 

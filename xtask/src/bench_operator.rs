@@ -92,9 +92,8 @@ fn measure(options: &Options) -> Result<Value> {
     if let Some(missing) = tools::ensure(&["etcd", "kube", "kubeload"]).into_values().next() {
         return Err(missing);
     }
-    let programs = ["quorate", "quorate-operator"];
-    run(steps::cargo(&["build", "--release"])
-        .args(programs.iter().flat_map(|name| ["--package", *name])))?;
+    crate::build::release_member()?;
+    run(&mut steps::cargo(&["build", "--release", "--package=quorate-operator"]))?;
     let target = std::env::var_os("CARGO_TARGET_DIR")
         .map_or_else(|| paths::workspace().join("target"), PathBuf::from);
     let release = paths::workspace().join(target).join("release");
@@ -116,8 +115,8 @@ fn measure(options: &Options) -> Result<Value> {
     ];
     let ran = run(steps::cargo(&arguments)
         .env("QUORATE_TOOLS", paths::tools_dir())
-        .env("QUORATE_BIN", release.join(programs[0]))
-        .env("QUORATE_OPERATOR_BIN", release.join(programs[1]))
+        .env("QUORATE_BIN", release.join("quorate"))
+        .env("QUORATE_OPERATOR_BIN", release.join("quorate-operator"))
         .env("QUORATE_BENCH", settings.to_string())
         .env("QUORATE_FIGURES", &file));
     let text = fs::read_to_string(&file);

@@ -44,7 +44,7 @@ impl Part {
 }
 
 /// The result of a build.
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub(crate) struct Built {
     pub(crate) tests: Vec<TestProgram>,
     /// The other programs of the workspace by name; some tests start them.
@@ -61,6 +61,15 @@ pub(crate) fn everything() -> Result<Built> {
         cargo_json("build all programs and tests", &["build", "--workspace", "--all-targets"])?;
     built.tests.sort_by(|a, b| (&a.package, &a.target).cmp(&(&b.package, &b.target)));
     Ok(built)
+}
+
+/// Builds `quorate` as for a release, and `quorate-backup`, which tests expect next to it. The
+/// Makefile selects the same packages: others would need other features of the same libraries.
+///
+/// # Errors The build failed; the compiler has printed its errors.
+pub(crate) fn release_member() -> Result<Built> {
+    let arguments = ["build", "--release", "--package=quorate", "--package=quorate-backup"];
+    cargo_json("build the member of a release", &arguments)
 }
 
 /// Builds `quorate` with failpoints, and the tests that need it. Their directory is separate: the

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::{Result, passes, steps, suites};
+use crate::{Result, git, passes, steps, suites};
 
 /// The packages whose tests start the programs or read the files of other packages, which no
 /// manifest shows.
@@ -40,6 +40,9 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
         [commit] if !commit.starts_with('-') => commit,
         _ => return Err(format!("expected at most one commit, found {arguments:?}")),
     };
+    if git::time_of(since).is_none() {
+        return Err(format!("SINCE is {since:?}, expected a commit of this clone, such as HEAD~1"));
+    }
     let files = passes::changed_code(since)?;
     if files.is_empty() {
         println!(
@@ -56,10 +59,7 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
 }
 
 fn read_packages() -> Result<Packages> {
-    let metadata =
-        steps::output(&mut steps::cargo(&["metadata", "--format-version=1", "--no-deps"]))?;
-    let metadata: Value = serde_json::from_str(&metadata)
-        .map_err(|error| format!("cannot read cargo metadata: {error}"))?;
+    let metadata = steps::packages()?;
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let root = text(&metadata["workspace_root"]) + "/";
     let mut packages = Packages::new();

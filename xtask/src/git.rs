@@ -8,17 +8,23 @@ use crate::{Result, paths, steps};
 /// The files of the working tree that differ from a commit: changed, deleted, and new ones that git
 /// does not ignore. A renamed file is listed with both names.
 pub(crate) fn changed_since(commit: &str) -> Result<Vec<String>> {
-    let tracked = git(&["diff", "--name-only", "--no-renames", "-z", commit, "--"])?;
-    let new = git(&["ls-files", "--others", "--exclude-standard", "-z"])?;
+    let tracked = output(&["diff", "--name-only", "--no-renames", "-z", commit, "--"])?;
+    let new = output(&["ls-files", "--others", "--exclude-standard", "-z"])?;
     Ok((tracked + &new).split_terminator('\0').map(str::to_owned).collect())
+}
+
+/// The hash of the checked-out commit; `None` outside of a git work tree.
+pub(crate) fn commit() -> Option<String> {
+    output(&["rev-parse", "HEAD"]).ok().map(|text| text.trim().to_owned())
 }
 
 /// When a commit was made; `None` if the repository does not have it.
 pub(crate) fn time_of(commit: &str) -> Option<SystemTime> {
-    let seconds = git(&["show", "--no-patch", "--format=%ct", commit, "--"]).ok()?;
+    let seconds = output(&["log", "-1", "--format=%ct", commit, "--"]).ok()?;
     SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds.trim().parse().ok()?))
 }
 
-fn git(arguments: &[&str]) -> Result<String> {
+/// The standard output of git in the workspace.
+pub(crate) fn output(arguments: &[&str]) -> Result<String> {
     steps::output(Command::new("git").current_dir(paths::workspace()).args(arguments))
 }

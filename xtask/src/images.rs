@@ -29,7 +29,7 @@ use serde_json::{Value, json};
 
 use self::layout::{Config, Tree};
 use crate::release::programs::target;
-use crate::{Result, paths, release, steps};
+use crate::{Result, git, paths, release, steps};
 
 /// The user and group ID in the image: that of `nonroot` in distroless images, which existing
 /// policies may allow.
@@ -197,7 +197,7 @@ fn program_image(image: &ProgramImage, profile: &str, twice: bool) -> Result<Ima
         config: Config {
             reference: format!("{REGISTRY}/{}:{version}", image.name),
             architecture: architecture()?,
-            run: runtime_config(image, &version, steps::commit().as_deref()),
+            run: runtime_config(image, &version, git::commit().as_deref()),
         },
         layers: vec![base_layer(needed)?, program_layer],
     })

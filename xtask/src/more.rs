@@ -9,14 +9,14 @@
 mod table;
 mod turns;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::{Duration, Instant};
 
 use crate::build::{self, Built, Part, TestProgram};
 use crate::runner::{self, Settings};
-use crate::{Result, packaged, releases, speed, steps, suites, tools};
-use table::{APPLICATIONS, LONG_SUITES, LongSuite, Seeds, UPGRADE};
+use crate::{Result, git, packaged, releases, speed, suites, tools};
+use table::{APPLICATIONS, LONG_SUITES, LongSuite, Member, Seeds, UPGRADE};
 
 /// No round starts if less than this is left of the budget.
 const ROUND_AT_LEAST: Duration = Duration::from_secs(10);
@@ -55,12 +55,10 @@ fn run(
 ) -> Result<Duration> {
     let mut suites = listed.to_vec();
     suites.retain(|suite| budget.is_none() || !suite.only_without_budget);
-    let needs = |failpoints: bool| suites.iter().any(|suite| suite.failpoints == failpoints);
-    let built = needs(false).then(|| without_failpoints(&suites)).transpose()?;
-    let with_failpoints = needs(true).then(with_failpoints).transpose()?;
+    let builds = build_for(&suites, budget)?;
     // Also of the suites that do not run now, so that a renamed test is noticed at once.
-    for suite in listed.iter().filter(|suite| !suite.failpoints) {
-        if let Some(built) = &built {
+    if let Some(built) = builds.get(&Member::Test) {
+        for suite in listed.iter().filter(|suite| suite.member != Member::Failpoints) {
             programs_of(suite, built)?;
         }
     }
@@ -68,7 +66,7 @@ fn run(
     let deadline = budget.map(|budget| start + budget);
     let seed = suites::commit_seed();
     let order: Vec<&str> = suites.iter().map(|suite| suite.name).collect();
-    let commit = steps::commit().unwrap_or_else(|| "unknown".into());
+    let commit = git::commit().unwrap_or_else(|| "unknown".into());
     println!("== more: commit {commit}, order: {}", order.join(", "));
 
     let mut ran: Vec<Ran> = Vec::new();
@@ -85,8 +83,7 @@ fn run(
             if deadline.is_some_and(|deadline| Instant::now() + ROUND_AT_LEAST > deadline) {
                 break 'rounds;
             }
-            let built = if suite.failpoints { with_failpoints.as_ref() } else { built.as_ref() };
-            let built = built.expect("the programs of every suite that runs were built");
+            let built = &builds[&member_of(suite, budget)];
             let result = run_round(suite, round, seed, deadline, built)?;
             // An interrupted suite keeps its place, unless it had the whole budget: a suite that is
             // longer than the budget would otherwise be first in every run.
@@ -100,7 +97,33 @@ fn run(
     close(listed, &ran, took, all_or_fail).map(|()| took)
 }
 
-/// Builds the programs and tools of the suites without [`LongSuite::failpoints`].
+fn member_of(suite: &LongSuite, budget: Option<Duration>) -> Member {
+    match suite.member {
+        Member::Release if budget.is_some() => Member::Test,
+        member => member,
+    }
+}
+
+/// Builds the programs and tools of the suites, for each build of the member that they start.
+fn build_for(suites: &[&LongSuite], budget: Option<Duration>) -> Result<BTreeMap<Member, Built>> {
+    let needs = |member| suites.iter().any(|suite| member_of(suite, budget) == member);
+    let mut builds = BTreeMap::new();
+    if needs(Member::Test) || needs(Member::Release) {
+        let built = without_failpoints(suites)?;
+        if needs(Member::Release) {
+            let mut with_release = built.clone();
+            with_release.binaries.extend(build::release_member()?.binaries);
+            builds.insert(Member::Release, with_release);
+        }
+        builds.insert(Member::Test, built);
+    }
+    if needs(Member::Failpoints) {
+        builds.insert(Member::Failpoints, with_failpoints()?);
+    }
+    Ok(builds)
+}
+
+/// Builds the test programs and the tools of the suites without [`Member::Failpoints`].
 fn without_failpoints(suites: &[&LongSuite]) -> Result<Built> {
     let runs = |name| suites.iter().any(|suite| suite.name == name);
     if runs(UPGRADE) {
@@ -117,7 +140,7 @@ fn without_failpoints(suites: &[&LongSuite]) -> Result<Built> {
     Ok(built)
 }
 
-/// Builds the programs and tools of the suites with [`LongSuite::failpoints`]. A missing tool is an
+/// Builds the programs and tools of the suites with [`Member::Failpoints`]. A missing tool is an
 /// error: these suites must not skip anything.
 fn with_failpoints() -> Result<Built> {
     let missing = tools::ensure(&["etcd", "etcd-common", "etcd-robustness", "etcd-last-release"]);
@@ -378,6 +401,13 @@ mod tests {
         assert!(close(0, 1, false).is_ok());
         assert!(close(0, 1, true).is_err());
         assert!(close(1, 0, false).is_err());
+    }
+
+    #[test]
+    fn a_budget_never_builds_a_release() {
+        let budget = Some(Duration::from_secs(600));
+        assert!(LONG_SUITES.iter().any(|suite| member_of(suite, None) == Member::Release));
+        assert!(LONG_SUITES.iter().all(|suite| member_of(suite, budget) != Member::Release));
     }
 
     #[test]

@@ -133,7 +133,7 @@ fn is_code(file: &str) -> bool {
     !ONLY_TEXT.iter().any(|text| file.starts_with(text))
 }
 
-fn path() -> PathBuf {
+pub(crate) fn path() -> PathBuf {
     paths::workspace().join(FILE)
 }
 

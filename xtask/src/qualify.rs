@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use crate::passes::{self, Pass, Passes};
-use crate::{Result, more, steps};
+use crate::{Result, git, more, steps};
 
 /// The suites that are targets of `make`, by their names in the table.
 const BEFORE_LONG_SUITES: &[(&str, &[&str])] = &[("test-all", &["test-all"])];
@@ -39,11 +39,10 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
     if let Some(variable) = variables.into_iter().find(|name| changes_tests(name)) {
         return Err(format!("{variable} is set, which can change what the tests check; unset it"));
     }
-    let mut commit = steps::commit().ok_or("a pass belongs to a commit; run this in a clone")?;
+    let mut commit = git::commit().ok_or("a pass belongs to a commit; run this in a clone")?;
     commit.truncate(HASH_DIGITS);
     is_checked_out(&commit)?;
 
-    let mut passes = Passes::read()?;
     let wanted: Vec<&str> = match chosen {
         [] => all.clone(),
         _ => chosen.iter().map(String::as_str).collect(),
@@ -55,7 +54,7 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
         failed.push("check");
     }
     for suite in wanted {
-        if has_passed(&passes, suite) {
+        if has_passed(&Passes::read()?, suite) {
             println!("== qualify: {suite} has already passed on this code");
             continue;
         }
@@ -66,6 +65,8 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
         match result {
             Ok(took) => {
                 println!("== qualify: {suite} passed in {}", passes::duration(took));
+                // Read again: suites that mostly wait may run next to each other.
+                let mut passes = Passes::read()?;
                 passes.record(suite, Pass { commit: commit.clone(), took });
                 passes.write(&all)?;
             }
@@ -75,6 +76,7 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
             }
         }
     }
+    let passes = Passes::read()?;
     let open: Vec<&str> = all.iter().copied().filter(|suite| !has_passed(&passes, suite)).collect();
     println!(
         "\nqualify: {} of {} suites have passed on this code",
@@ -84,7 +86,26 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
     if !open.is_empty() {
         println!("qualify: not passed: {}", open.join(", "));
     }
-    if failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", failed.join(", "))) }
+    if failed.is_empty() {
+        return Ok(());
+    }
+    let commands: Vec<String> = failed.iter().map(|suite| repeat_command(suite)).collect();
+    Err(format!("failed: {}; repeat with {}", failed.join(", "), commands.join(", ")))
+}
+
+/// The command that runs a suite again, also with uncommitted changes.
+fn repeat_command(suite: &str) -> String {
+    match targets_of(suite) {
+        Some(targets) => format!("`make {}`", targets.join(" ")),
+        None if suite == "check" => "`make check`".to_owned(),
+        None => format!("`make more SUITES={suite}`"),
+    }
+}
+
+/// `None` for a long suite.
+fn targets_of(suite: &str) -> Option<&'static [&'static str]> {
+    let mut suites = BEFORE_LONG_SUITES.iter().chain(AFTER_LONG_SUITES);
+    suites.find(|(name, _)| *name == suite).map(|(_, targets)| *targets)
 }
 
 /// All suites, in the order of a run and of the table.
@@ -95,9 +116,8 @@ pub(crate) fn names() -> Vec<&'static str> {
 
 /// For `tidy`: the table has a row for each suite, and no other.
 pub(crate) fn check_table() -> Result<Option<String>> {
-    let path = crate::paths::workspace().join(passes::FILE);
     let page = Passes::read()?.page(&names());
-    let is_current = std::fs::read_to_string(path).is_ok_and(|text| text == page);
+    let is_current = std::fs::read_to_string(passes::path()).is_ok_and(|text| text == page);
     Ok((!is_current).then(|| {
         format!(
             "{} does not list the current suites; run `cargo xtask bless reference`",
@@ -127,9 +147,8 @@ fn is_checked_out(commit: &str) -> Result<()> {
 }
 
 fn run(suite: &str) -> Result<Duration> {
-    let mut suites = BEFORE_LONG_SUITES.iter().chain(AFTER_LONG_SUITES);
-    match suites.find(|(name, _)| *name == suite) {
-        Some((_, targets)) => make(suite, targets),
+    match targets_of(suite) {
+        Some(targets) => make(suite, targets),
         None => more::whole(suite),
     }
 }

@@ -20,7 +20,7 @@ use std::process::Command;
 
 use self::packages::Packer;
 use self::toolchain::{Architecture, Toolchain};
-use crate::{Result, paths, steps};
+use crate::{Result, git, steps};
 
 /// `cargo xtask release [--quick] [ARCHITECTURE..]`: builds the files of the named architectures, or
 /// of both. With `--quick`, `quorate` is built like that of `make run`.
@@ -67,9 +67,7 @@ pub(crate) fn version() -> String {
 /// `SOURCE_DATE_EPOCH`, or the time of the commit.
 fn commit_time_s() -> Result<String> {
     std::env::var("SOURCE_DATE_EPOCH").or_else(|_| {
-        let mut git = Command::new("git");
-        git.current_dir(paths::workspace()).args(["log", "-1", "--format=%ct"]);
-        let time_s = steps::output(&mut git)
+        let time_s = git::output(&["log", "-1", "--format=%ct"])
             .map_err(|error| format!("{error}; without git, set SOURCE_DATE_EPOCH"))?;
         Ok(time_s.trim().to_owned())
     })

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::{Result, install, paths, steps};
+use crate::{Result, git, install, paths, steps};
 
 /// The names of the releases as toolsets, oldest first.
 pub(crate) const NAMES: [&str; 3] = ["release-5da4480", "release-6400519", "release-b1b9fe91"];
@@ -24,16 +24,7 @@ pub(crate) fn removed_lines() -> Result<Vec<String>> {
     let listed = fs::read_to_string(paths::workspace().join(INTERFACE))
         .map_err(|error| format!("cannot read {INTERFACE}: {error}"))?;
     let listed: BTreeSet<&str> = listed.lines().collect();
-    let mut git = Command::new("git");
-    git.current_dir(paths::workspace()).args([
-        "log",
-        "--patch",
-        "--no-color",
-        "--format=",
-        "--",
-        INTERFACE,
-    ]);
-    let history = steps::output(&mut git)?;
+    let history = git::output(&["log", "--patch", "--no-color", "--format=", "--", INTERFACE])?;
     let added = history.lines().filter_map(|line| line.strip_prefix('+'));
     let removed = added.filter(|name| !name.starts_with("++ ") && !listed.contains(name));
     let problem = |name| format!("{INTERFACE} may only grow; list `{name}` again");
@@ -55,9 +46,7 @@ fn build(commit: &str, tree: &Path) -> Result<()> {
     let target = tree.join("target");
     let bin = tree.join("bin.unfinished");
     fs::create_dir_all(&bin).map_err(failed)?;
-    let mut git = Command::new("git");
-    git.current_dir(paths::workspace()).args(["archive", commit, "--output"]);
-    steps::output(git.arg(&archive)).map_err(|error| {
+    git::output(&["archive", commit, "--output", &archive.to_string_lossy()]).map_err(|error| {
         format!("{error}; the clone must contain commit {commit}: git fetch --unshallow")
     })?;
     steps::output(Command::new("tar").current_dir(tree).arg("-xf").arg(&archive))?;

@@ -11,10 +11,7 @@ const FLAGS: &str = "-D warnings -A rustdoc::private_intra_doc_links";
 
 /// The command that documents the libraries and programs of the workspace.
 pub(crate) fn command() -> Result<Command> {
-    let metadata = ["metadata", "--format-version=1", "--no-deps"];
-    let metadata = serde_json::from_str(&steps::output(&mut steps::cargo(&metadata))?)
-        .map_err(|error| format!("cannot read cargo metadata: {error}"))?;
-    Ok(command_for(&metadata))
+    Ok(command_for(&steps::packages()?))
 }
 
 fn command_for(metadata: &Value) -> Command {

@@ -66,11 +66,10 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
-/// The hash of the checked-out commit; `None` outside of a git work tree.
-pub(crate) fn commit() -> Option<String> {
-    let mut git = Command::new("git");
-    git.current_dir(paths::workspace()).args(["rev-parse", "HEAD"]);
-    output(&mut git).ok().map(|text| text.trim().to_owned())
+/// What cargo knows about the packages of the workspace, without their dependencies.
+pub(crate) fn packages() -> Result<serde_json::Value> {
+    let metadata = output(&mut cargo(&["metadata", "--format-version=1", "--no-deps"]))?;
+    serde_json::from_str(&metadata).map_err(|error| format!("cannot read cargo metadata: {error}"))
 }
 
 pub(crate) fn command_line(command: &Command) -> String {

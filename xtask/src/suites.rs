@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use crate::build::{self, Built, Part, TestProgram};
 use crate::runner::{self, Outcome, Settings, Timed};
-use crate::{Result, paths, speed, steps, tools};
+use crate::{Result, git, paths, speed, tools};
 
 /// A set of tests with a common budget.
 pub(crate) struct Suite {
@@ -667,7 +667,7 @@ impl Drop for SkippedTests {
 /// A number derived from the commit. It selects tests and seeds, so that runs of successive commits
 /// cover different cases.
 pub(crate) fn commit_seed() -> u64 {
-    let commit = steps::commit().unwrap_or_default();
+    let commit = git::commit().unwrap_or_default();
     paths::fingerprint([commit.as_bytes()])
 }
 

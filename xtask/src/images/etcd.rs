@@ -9,7 +9,7 @@ use super::layout::{Config, Tree};
 use super::{CERTIFICATES, Image, REGISTRY, architecture, base_layer, libraries, read};
 use crate::release::programs;
 use crate::release::toolchain::Architecture;
-use crate::{Result, release, steps};
+use crate::{Result, git, release};
 
 /// kubeadm appends this name to the repository.
 pub(super) const NAME: &str = "etcd";
@@ -38,7 +38,7 @@ pub(super) fn image(profile: &str) -> Result<Image> {
         config: Config {
             reference: format!("{REGISTRY}/{NAME}:{tag}"),
             architecture,
-            run: runtime_config(&tag, steps::commit().as_deref()),
+            run: runtime_config(&tag, git::commit().as_deref()),
         },
         layers: vec![base, layer],
     })

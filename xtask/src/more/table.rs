@@ -22,8 +22,18 @@ pub(super) struct LongSuite {
     pub(super) test_max_s: u64,
     /// Takes too long to run or to build, and therefore does not run with a budget.
     pub(super) only_without_budget: bool,
-    /// Needs the programs of [`crate::build::with_failpoints`].
-    pub(super) failpoints: bool,
+    pub(super) member: Member,
+}
+
+/// The build of the member that a suite starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Member {
+    /// That of the tests, whose assertions and overflow checks notice more in generated input.
+    Test,
+    /// That of a release, for suites with much load or data. A budget has no time to build it.
+    Release,
+    /// That of [`crate::build::with_failpoints`].
+    Failpoints,
 }
 
 /// How many seeds a round uses.
@@ -59,7 +69,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 5,
         test_max_s: 400,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Test,
     },
     // Simulated clusters with new seeds.
     LongSuite {
@@ -73,7 +83,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 5,
         test_max_s: 300,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Test,
     },
     // Three minutes for each of the fuzz targets, with new seeds; most parsers are not optimised.
     LongSuite {
@@ -98,7 +108,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 600,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Test,
     },
     // Other generated requests to the JSON gateways of etcd and of Quorate.
     LongSuite {
@@ -112,7 +122,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 5,
         test_max_s: 600,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Test,
     },
     // Other generated requests, which a model of etcd's documentation judges.
     LongSuite {
@@ -126,7 +136,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 5,
         test_max_s: 600,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Test,
     },
     // Other sequences of HTTP/2 frames on etcd and on Quorate, and longer floods.
     LongSuite {
@@ -140,7 +150,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 3,
         test_max_s: 300,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Test,
     },
     // Longer walks of administrators' procedures, with four versions of etcd and with Quorate.
     LongSuite {
@@ -154,7 +164,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 10,
         test_max_s: 400,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Test,
     },
     // The messages of etcd's log that only appear after a long stall.
     LongSuite {
@@ -168,7 +178,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 200,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Test,
     },
     // Other kills than in `make test`, and for longer.
     LongSuite {
@@ -182,7 +192,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 5,
         test_max_s: 450,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Release,
     },
     // Other random sequences of membership changes than in `make test`, and longer ones.
     LongSuite {
@@ -200,7 +210,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 5,
         test_max_s: 500,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Test,
     },
     // Membership changes in all tested situations, on etcd and on Quorate.
     LongSuite {
@@ -214,7 +224,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 350,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Test,
     },
     // Other sequences of calls of locks and elections next to etcd, and ten thousand waiters.
     LongSuite {
@@ -228,7 +238,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 5,
         test_max_s: 200,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Test,
     },
     // The planner's model with two faults and two user requests, until the time limit.
     LongSuite {
@@ -247,7 +257,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 300,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Test,
     },
     // The planner's model with one fault and one user request, completely.
     LongSuite {
@@ -261,7 +271,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 900,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Test,
     },
     // etcd's suite `common`, on all its kinds of clusters.
     LongSuite {
@@ -275,7 +285,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 900,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Test,
     },
     // The full load on a Kubernetes API server, with Quorate and with etcd, and the figures of
     // both.
@@ -290,7 +300,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 500,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Release,
     },
     // All tests of the operator in their long variants, with the API server on three Quorate
     // members.
@@ -305,7 +315,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 2_700,
         only_without_budget: false,
-        failpoints: false,
+        member: Member::Release,
     },
     // Every flag with extreme values, and every form of a configuration file, on etcd and on Quorate.
     LongSuite {
@@ -319,7 +329,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 2_700,
         only_without_budget: true,
-        failpoints: false,
+        member: Member::Test,
     },
     // Clusters of each version of etcd with 1 GB move to Quorate, back, and to Quorate again.
     LongSuite {
@@ -333,7 +343,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 2_700,
         only_without_budget: true,
-        failpoints: false,
+        member: Member::Release,
     },
     // The same with the operator, and its faults and bad input.
     LongSuite {
@@ -347,7 +357,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 2_700,
         only_without_budget: true,
-        failpoints: false,
+        member: Member::Release,
     },
     // An API server on three clusters of the operator.
     LongSuite {
@@ -361,7 +371,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 600,
         only_without_budget: true,
-        failpoints: false,
+        member: Member::Release,
     },
     // One operator with a thousand clusters.
     LongSuite {
@@ -375,7 +385,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 1_800,
         only_without_budget: true,
-        failpoints: false,
+        member: Member::Test,
     },
     // Patroni, OpenStack's libraries, jetcd and other real clients, proxies and h2spec.
     LongSuite {
@@ -389,7 +399,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 600,
         only_without_budget: true,
-        failpoints: false,
+        member: Member::Release,
     },
     // The operator and the members of the latest release are upgraded under load.
     LongSuite {
@@ -403,7 +413,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 600,
         only_without_budget: true,
-        failpoints: false,
+        member: Member::Release,
     },
     // Half an hour without a quorum, in which the operator must change nothing.
     LongSuite {
@@ -417,7 +427,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 6_000,
         only_without_budget: true,
-        failpoints: false,
+        member: Member::Test,
     },
     // One scenario for each change that the operator makes; the operator is killed right after this
     // change.
@@ -432,7 +442,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 25_000,
         only_without_budget: true,
-        failpoints: false,
+        member: Member::Test,
     },
     // etcd's suite `e2e`, whole. As in etcd's own CI, the members have failpoints.
     LongSuite {
@@ -446,7 +456,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 2_400,
         only_without_budget: true,
-        failpoints: true,
+        member: Member::Failpoints,
     },
     // etcd's suite `robustness`: load, a random failpoint, and a check of the whole history. Each
     // round has eight clusters.
@@ -461,7 +471,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 25,
         test_max_s: 3_600,
         only_without_budget: true,
-        failpoints: true,
+        member: Member::Failpoints,
     },
     // The situations of this suite in which etcd once had bugs, and a run of every failpoint.
     LongSuite {
@@ -475,7 +485,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 3_600,
         only_without_budget: true,
-        failpoints: true,
+        member: Member::Failpoints,
     },
 ];
 

@@ -12,13 +12,7 @@ const PROGRAM: &str = "cargo-deny";
 pub(super) fn check(all_or_fail: bool) -> Option<String> {
     let program = match program() {
         Ok(program) => program,
-        Err(reason) if all_or_fail => {
-            return Some(format!("QUORATE_TESTS=all is set, but {reason}"));
-        }
-        Err(reason) => {
-            println!("tidy: skipped: {reason}");
-            return None;
-        }
+        Err(reason) => return super::linters::skip(&reason, all_or_fail).pop(),
     };
     let mut deny = steps::in_workspace(program.as_os_str());
     deny.args(["--locked", "check", "licenses", "sources", "bans"]);

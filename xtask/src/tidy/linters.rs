@@ -29,7 +29,9 @@ pub(super) fn check(files: &Texts, all_or_fail: bool) -> Vec<String> {
             Language::Shell => shell(&chosen),
             Language::Python => python(&chosen),
         };
-        problems.extend(findings.unwrap_or_else(|reason| skip(language, &reason, all_or_fail)));
+        problems.extend(findings.unwrap_or_else(|reason| {
+            skip(&format!("{language:?} files are not checked: {reason}"), all_or_fail)
+        }));
     }
     problems
 }
@@ -64,8 +66,8 @@ fn language(file: &str, text: &str) -> Option<Language> {
     }
 }
 
-fn skip(language: Language, reason: &str, all_or_fail: bool) -> Vec<String> {
-    let skipped = format!("{language:?} files are not checked: {reason}");
+/// Reports that a check cannot run, which is a problem only if `all_or_fail`.
+pub(super) fn skip(skipped: &str, all_or_fail: bool) -> Vec<String> {
     if all_or_fail {
         return vec![format!("QUORATE_TESTS=all is set, but {skipped}")];
     }
@@ -189,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_missing_linter_is_a_problem_only_if_all_tests_must_run() {
-        assert_eq!(skip(Language::Go, "no go", false), [""; 0]);
-        assert!(skip(Language::Go, "no go", true)[0].ends_with("Go files are not checked: no go"));
+        assert_eq!(skip("no go", false), [""; 0]);
+        assert!(skip("no go", true)[0].ends_with("is set, but no go"));
     }
 }
