@@ -10,11 +10,12 @@
 //! if no [blocker](Severity::Blocker) concerns it. What could not be observed is a finding too.
 //!
 //! [`assess`] is a pure function. `quorate migrate check` collects its input, also in the Pod that
-//! the operator starts before a migration.
+//! the operator starts before a migration. [`agreement`] compares the data of the members during one.
 //!
 //! Messages contain text from the cluster as it is; the caller escapes it.
 #![forbid(unsafe_code)]
 
+pub mod agreement;
 mod cluster;
 mod finding;
 mod observed;
