@@ -18,7 +18,6 @@ mod peers;
 mod summary;
 mod text;
 
-use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -86,10 +85,7 @@ pub(crate) fn run(flags: Flags, review: Review) -> Result<ExitCode> {
     }
     let output =
         if as_json { json::render(&report, &observed) } else { text::render(&report, &observed) };
-    match std::io::stdout().write_all(output.as_bytes()) {
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => {}
-        written => written.context("cannot print the report")?,
-    }
+    crate::output::print(&output)?;
     Ok(ExitCode::from(match report.verdict {
         Verdict::Ready(_) | Verdict::Moved => 0,
         Verdict::Unknown => 1,

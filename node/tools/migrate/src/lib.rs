@@ -6,6 +6,7 @@
 
 mod check;
 mod mirror;
+mod output;
 
 use std::process::ExitCode;
 

@@ -25,15 +25,7 @@ pub(super) fn render(report: &Report, observed: &Observed) -> String {
         "cluster": report.cluster.as_ref().map(cluster),
         "findings": report.findings.iter().map(finding).collect::<Value>(),
     });
-    // JSON itself escapes only the control characters below the space.
-    let mut text = String::new();
-    for character in format!("{value:#}\n").chars() {
-        match character {
-            '\u{7f}'..='\u{9f}' => text += &format!("\\u{:04x}", u32::from(character)),
-            _ => text.push(character),
-        }
-    }
-    text
+    crate::output::json(&value)
 }
 
 fn auth(access: &Access) -> Value {

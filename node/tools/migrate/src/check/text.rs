@@ -4,9 +4,7 @@ use std::fmt::Write as _;
 
 use migration::{Access, Cluster, Finding, Member, Method, Observed, Report, Token, Verdict};
 
-/// Text from the cluster is cut off after this many characters in a cell of the table, and in a line.
-const CELL_CHARACTERS_MAX: usize = 100;
-const LINE_CHARACTERS_MAX: usize = 2000;
+use crate::output::{cell, line};
 
 pub(super) fn render(report: &Report, observed: &Observed) -> String {
     let mut text = String::new();
@@ -75,7 +73,7 @@ fn row(member: &Member, cluster: &Cluster) -> [String; 8] {
         Some(listed.peer_urls.join(",")),
         member.round_trip_us.map(|us| format!("{:.1} ms", us as f64 / 1e3)),
     ];
-    cells.map(|cell| printable(cell.as_deref().unwrap_or("-"), CELL_CHARACTERS_MAX))
+    cells.map(|content| cell(content.as_deref().unwrap_or("-")))
 }
 
 fn finding(number: usize, finding: &Finding, report: &Report, text: &mut String) {
@@ -135,37 +133,4 @@ fn blockers(report: &Report, method: Method) -> String {
     let mut codes: Vec<&str> = blockers.map(|finding| finding.code.as_str()).collect();
     codes.dedup();
     codes.join(", ")
-}
-
-fn line(start: &str, content: &str, text: &mut String) {
-    let _ = writeln!(text, "{start}{}", printable(content, LINE_CHARACTERS_MAX));
-}
-
-/// Escapes what a terminal would not show as a character, such as line breaks and escape sequences.
-fn printable(text: &str, characters_max: usize) -> String {
-    let mut characters = text.chars();
-    let mut shown = String::new();
-    for character in characters.by_ref().take(characters_max) {
-        match character {
-            '"' | '\'' | '\\' => shown.push(character),
-            _ => shown.extend(character.escape_debug()),
-        }
-    }
-    if characters.next().is_some() {
-        shown.push('…');
-    }
-    shown
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn text_from_the_cluster_cannot_control_the_terminal() {
-        let text = "\"\u{e9}\"\n\u{1b}[2J\u{9b}\u{202e}";
-        assert_eq!(printable(text, 20), "\"\u{e9}\"\\n\\u{1b}[2J\\u{9b}\\u{202e}");
-        assert_eq!(printable("abc", 3), "abc");
-        assert_eq!(printable("abcd", 3), "abc…");
-    }
 }
