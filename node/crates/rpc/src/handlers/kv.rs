@@ -1,5 +1,6 @@
 //! The KV service (etcd `v3rpc/key.go`, `v3_server.go`).
 
+mod enclosed;
 mod ranged;
 mod slow_read;
 mod stream;
@@ -287,6 +288,8 @@ pub(crate) async fn txn(
         context.fill(&mut response.header);
         return Ok(response);
     }
+    let is_enclosed = enclosed::is_needed(&request) && may_have_old_members(&context);
+    let request = if is_enclosed { enclosed::enclose(request) } else { request };
     let raft = pb::InternalRaftRequest { txn: Some(request), ..Default::default() };
     match context
         .member
@@ -295,11 +298,20 @@ pub(crate) async fn txn(
         .map_err(|error| write_failure(error, &context.shared.limits))?
     {
         apply::Response::Txn(mut response) => {
+            if is_enclosed {
+                response = enclosed::disclose(response);
+            }
             context.fill(&mut response.header);
             Ok(response)
         }
         other => Err(unexpected("txn", &other)),
     }
+}
+
+/// Whether etcd 3.5 or 3.6 can be a member, or become one.
+fn may_have_old_members(context: &Context) -> bool {
+    let cluster = context.member.state.get().cluster.get();
+    cluster.version().is_none_or(|version| *version < membership::Version::new(3, 7))
 }
 
 /// The status of a write that returns pairs, which is applied even if they are too large.
