@@ -35,13 +35,35 @@ impl Page {
     /// As [`Page::get`], with only the start of the body. A long body has no length and ends with the
     /// connection, which the peer port of etcd can keep open for five more seconds.
     pub async fn get_start(
-        mut socket: impl AsyncRead + AsyncWrite + Unpin,
+        socket: impl AsyncRead + AsyncWrite + Unpin,
         endpoint: &str,
         path: &str,
         body_bytes_max: u64,
     ) -> io::Result<Page> {
+        Page::request(socket, endpoint, path, "\r\n", body_bytes_max).await
+    }
+
+    /// As [`Page::get`], with a body in the request, as `/members/hashkv` needs it.
+    pub async fn get_with_body(
+        socket: impl AsyncRead + AsyncWrite + Unpin,
+        endpoint: &str,
+        path: &str,
+        body: &str,
+    ) -> io::Result<Page> {
+        let rest = format!("Content-Length: {}\r\n\r\n{body}", body.len());
+        Page::request(socket, endpoint, path, &rest, PAGE_BYTES_MAX).await
+    }
+
+    /// `rest` is what follows the header `Host`.
+    async fn request(
+        mut socket: impl AsyncRead + AsyncWrite + Unpin,
+        endpoint: &str,
+        path: &str,
+        rest: &str,
+        body_bytes_max: u64,
+    ) -> io::Result<Page> {
         let host = endpoint.split_once("://").map_or(endpoint, |(_, host)| host);
-        let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n");
+        let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n{rest}");
         socket.write_all(request.as_bytes()).await?;
         socket.flush().await?;
         let mut response = BufReader::new(socket.take(PAGE_BYTES_MAX));

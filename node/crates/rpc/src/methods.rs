@@ -187,7 +187,7 @@ methods! {
             "Hash" at "/v3/maintenance/hash": unary(pb::HashRequest) => maintenance::hash,
                 needs: |_| Root(Own);
             "HashKV" at "/v3/maintenance/hashkv": unary(pb::HashKvRequest) => maintenance::hash_kv,
-                needs: |_| Root(Own);
+                needs: |_| Root(Own), served_by_learner: |_| true;
             "Snapshot" at "/v3/maintenance/snapshot":
                 server_stream(pb::SnapshotRequest) => maintenance::snapshot,
                 needs: |_| maintenance::SNAPSHOT_NEEDS, served_by_learner: |_| true;

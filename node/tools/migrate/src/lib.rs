@@ -1,12 +1,13 @@
 //! `quorate migrate`: the commands that move a cluster from etcd to Quorate.
 //!
 //! `check` observes a running cluster; its rules are those of the crate `migration`. `mirror` copies
-//! a cluster that no member can join.
+//! a cluster that no member can join. `verify` compares the keys of the members.
 #![forbid(unsafe_code)]
 
 mod check;
 mod mirror;
 mod output;
+mod verify;
 
 use std::process::ExitCode;
 
@@ -29,6 +30,7 @@ struct Flags {
 enum Command {
     Check(Box<check::Flags>),
     Mirror(Box<mirror::Flags>),
+    Verify(Box<verify::Flags>),
 }
 
 /// Runs the command with the arguments after `migrate`, and returns its exit code.
@@ -39,5 +41,6 @@ pub fn main(arguments: &[String], review: Review) -> Result<ExitCode> {
     match cli::parse::<Flags>(arguments)?.command {
         Command::Check(flags) => check::run(*flags, review),
         Command::Mirror(flags) => mirror::run(&flags).map(|()| ExitCode::SUCCESS),
+        Command::Verify(flags) => verify::run(*flags),
     }
 }

@@ -101,9 +101,11 @@ fn compare(change: Change) {
     for (call @ (method, caller), current) in &etcd.healthy {
         let mut fault =
             |text: String| faults.entry(format!("{method}: {text}")).or_default().push(caller);
+        // A learner of Quorate serves this method like a voter.
+        let of_learner = if *method == "HashKV" { current } else { &etcd.learner[call] };
         for (situation, etcd, quorate) in [
             ("healthy", current, quorate.healthy[call]),
-            ("learner", &etcd.learner[call], quorate.learner[call]),
+            ("learner", of_learner, quorate.learner[call]),
         ] {
             // Only the first of several compactions succeeds.
             let is_permitted = |verdict| matches!(verdict, Verdict::Succeeded | Verdict::Failed);

@@ -218,6 +218,7 @@ fn add_outputs(found: &mut Names, cluster: &Cluster, host: &str) {
     for (command, words) in [
         ("quorate explain", &["--json"][..]),
         ("quorate migrate check", &["--json"]),
+        ("quorate migrate verify", &["--json"]),
         ("quorate bench put", &["--json", "--total=1", "--clients=1"]),
         ("quorate-backup save", &["--store", store, "--directory=d", "--name=n"]),
     ] {

@@ -1,0 +1,254 @@
+//! Finds an endpoint for each member, and sends the requests of the comparison.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use api::etcdserverpb as pb;
+use client::{Error, Page};
+use connect::{Session, Target, within};
+use migration::MemberId;
+use migration::agreement::{Count, Hash, Members, Position, Refusal};
+use prost::Message;
+use serde_json::Value;
+
+/// Members of a list, which is data from the network, and URLs of each that are tried.
+const MEMBERS_MAX: usize = 64;
+const URLS_MAX: usize = 4;
+
+/// Between two requests for the status of a member that lags.
+const PAUSE: Duration = Duration::from_millis(100);
+
+const NOT_FOR_LEARNER: &str = "rpc not supported for learner";
+
+/// A member of the list.
+pub(super) struct Member {
+    pub(super) id: MemberId,
+    /// The ID until the member has started.
+    pub(super) name: String,
+    pub(super) is_learner: bool,
+    peer_urls: Vec<String>,
+    /// Where it has answered, or why it has not.
+    endpoint: Result<String, String>,
+}
+
+pub(super) struct Cluster {
+    pub(super) id: u64,
+    pub(super) members: Vec<Member>,
+    session: Session,
+    /// How long members that lag may still be waited for.
+    patience: Duration,
+}
+
+/// An endpoint, and the header of its status.
+type Probed = (String, Result<pb::ResponseHeader, String>);
+
+impl Cluster {
+    /// # Errors
+    /// There is no member list, or a given endpoint belongs to another cluster.
+    pub(super) async fn find(target: Target) -> Result<Cluster> {
+        let session = Session::new(target);
+        // The list of a member that lags could lack a new member.
+        let request = pb::MemberListRequest { linearizable: true };
+        let (_, list): (_, pb::MemberListResponse) =
+            session.call_any("/etcdserverpb.Cluster/MemberList", &request).await?;
+        if !(1..=MEMBERS_MAX).contains(&list.members.len()) {
+            bail!("the list has {} members, expected 1 to {MEMBERS_MAX}", list.members.len());
+        }
+        let id = list.header.unwrap_or_default().cluster_id;
+        let given = probe(&session, session.target.endpoints.clone());
+        // A URL of several members is a load balancer.
+        let is_own = |url: &&String| {
+            list.members.iter().filter(|member| member.client_urls.contains(url)).count() == 1
+        };
+        let listed: Vec<_> = list
+            .members
+            .iter()
+            .map(|member| member.client_urls.iter().take(URLS_MAX).filter(is_own))
+            .map(|urls| urls.map(|url| session.target.security.endpoint(url)).collect())
+            .map(|endpoints| probe(&session, endpoints))
+            .collect();
+        let given = given.await;
+        for (endpoint, header) in &given {
+            if let Ok(pb::ResponseHeader { cluster_id, .. }) = header
+                && *cluster_id != id
+            {
+                bail!(
+                    "{endpoint} belongs to cluster {cluster_id:x}, expected {id:x}; pass the endpoints of one cluster"
+                );
+            }
+        }
+        let mut members = Vec::new();
+        for (member, own) in list.members.into_iter().zip(listed) {
+            let member_id = MemberId(member.id);
+            members.push(Member {
+                id: member_id,
+                name: if member.name.is_empty() { member_id.to_string() } else { member.name },
+                is_learner: member.is_learner,
+                peer_urls: member.peer_urls,
+                endpoint: choose(id, member_id, &own.await, &given),
+            });
+        }
+        Ok(Cluster { id, members, patience: session.target.command_timeout, session })
+    }
+
+    fn member(&self, id: MemberId) -> &Member {
+        let found = self.members.iter().find(|member| member.id == id);
+        found.expect("the comparison has only members of the list")
+    }
+
+    async fn call<R: Message + Default>(
+        &self,
+        id: MemberId,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<R, String> {
+        let endpoint = self.member(id).endpoint.clone()?;
+        let response = self.session.call(&endpoint, path, request).await;
+        response.map_err(|error| self.session.target.failure(&endpoint, &error).to_string())
+    }
+
+    /// A learner of etcd returns its hash only at its peer port.
+    async fn hash_of_learner(&self, id: MemberId, revision: i64) -> Result<Hash, Refusal> {
+        let target = &self.session.target;
+        let mut reason = "it has no peer URL".to_owned();
+        for url in self.member(id).peer_urls.iter().take(URLS_MAX) {
+            let endpoint = target.security.endpoint(url);
+            let request = async {
+                let socket = target.security.connect_http1(&endpoint).await?;
+                let body = format!("{{\"revision\":{revision}}}");
+                Page::get_with_body(socket, &endpoint, "/members/hashkv", &body).await
+            };
+            let request = async { request.await.map_err(|error| Error::Broken(error.to_string())) };
+            reason = match within(target.command_timeout, request).await {
+                Ok(page) => match peer_hash(&page, self.id, id) {
+                    Ok(hash) => return Ok(hash),
+                    Err(Refusal::Revision) => return Err(Refusal::Revision),
+                    Err(Refusal::Other(reason)) => format!("{endpoint}: {reason}"),
+                },
+                Err(error) => format!("{endpoint}: {error}"),
+            };
+        }
+        Err(Refusal::Other(format!(
+            "a learner of etcd returns its hash only at its peer port ({reason}); promote it, and compare before clients use it"
+        )))
+    }
+}
+
+impl Members for Cluster {
+    async fn status(&mut self, member: MemberId) -> Result<Position, String> {
+        let endpoint = self.member(member).endpoint.clone()?;
+        let status = status(&self.session, &endpoint).await?;
+        let header = status.header.unwrap_or_default();
+        Ok(Position {
+            member: MemberId(header.member_id),
+            revision: header.revision,
+            committed: status.raft_index,
+            applied: status.raft_applied_index,
+            version: status.version,
+        })
+    }
+
+    async fn hash(&mut self, member: MemberId, revision: i64) -> Result<Hash, Refusal> {
+        let request = pb::HashKvRequest { revision };
+        let path = "/etcdserverpb.Maintenance/HashKV";
+        let response: pb::HashKvResponse = match self.call(member, path, &request).await {
+            Err(text) if text.contains(NOT_FOR_LEARNER) => {
+                return self.hash_of_learner(member, revision).await;
+            }
+            response => response.map_err(Refusal::of)?,
+        };
+        let header = response.header.unwrap_or_default();
+        Ok(Hash {
+            member: MemberId(header.member_id),
+            current_revision: header.revision,
+            compact_revision: response.compact_revision,
+            hash: response.hash,
+        })
+    }
+
+    async fn count(&mut self, member: MemberId, revision: i64) -> Result<Count, Refusal> {
+        let request = pb::RangeRequest {
+            key: b"\0".to_vec().into(),
+            range_end: b"\0".to_vec().into(),
+            revision,
+            serializable: true,
+            count_only: true,
+            ..pb::RangeRequest::default()
+        };
+        let response = self.call(member, "/etcdserverpb.KV/Range", &request).await;
+        let response: pb::RangeResponse = response.map_err(Refusal::of)?;
+        let member = MemberId(response.header.unwrap_or_default().member_id);
+        Ok(Count { member, keys: response.count })
+    }
+
+    async fn pause(&mut self) -> bool {
+        let Some(left) = self.patience.checked_sub(PAUSE) else { return false };
+        self.patience = left;
+        tokio::time::sleep(PAUSE).await;
+        true
+    }
+}
+
+/// Starts to request the status of all endpoints at once.
+fn probe(session: &Session, endpoints: Vec<String>) -> impl Future<Output = Vec<Probed>> + use<> {
+    let tasks: Vec<_> = endpoints
+        .into_iter()
+        .map(|endpoint| {
+            let session = session.clone();
+            tokio::spawn(async move {
+                let status = status(&session, &endpoint).await;
+                (endpoint, status.map(|status| status.header.unwrap_or_default()))
+            })
+        })
+        .collect();
+    async move {
+        let mut probed = Vec::new();
+        for task in tasks {
+            probed.push(task.await.expect("a request neither panics nor is aborted"));
+        }
+        probed
+    }
+}
+
+async fn status(session: &Session, endpoint: &str) -> Result<pb::StatusResponse, String> {
+    let request = pb::StatusRequest::default();
+    let call = session.call(endpoint, "/etcdserverpb.Maintenance/Status", &request);
+    let response = within(session.target.dial_timeout, call).await;
+    response.map_err(|error| session.target.failure(endpoint, &error).to_string())
+}
+
+/// Returns an endpoint at which the member has answered: one of `own`, else one of `given`.
+fn choose(cluster: u64, id: MemberId, own: &[Probed], given: &[Probed]) -> Result<String, String> {
+    let is_member =
+        |header: &pb::ResponseHeader| (header.cluster_id, header.member_id) == (cluster, id.0);
+    let mut all = own.iter().chain(given);
+    if let Some((endpoint, _)) = all.find(|(_, header)| header.as_ref().is_ok_and(is_member)) {
+        return Ok(endpoint.clone());
+    }
+    Err(match own.first() {
+        None => "it has not started yet, or has no client URL of its own and none in --endpoints"
+            .to_owned(),
+        Some((_, Err(reason))) => reason.clone(),
+        Some((endpoint, Ok(header))) => format!(
+            "member {} answers at {endpoint}; add an endpoint of each member to --endpoints",
+            MemberId(header.member_id)
+        ),
+    })
+}
+
+/// Parses the response of `/members/hashkv`, which names the cluster but no member.
+fn peer_hash(page: &Page, cluster: u64, member: MemberId) -> Result<Hash, Refusal> {
+    if page.status != 200 {
+        return Err(Refusal::of(format!("HTTP status {}: {}", page.status, page.body.trim())));
+    }
+    let json: Value = serde_json::from_str(&page.body).unwrap_or_default();
+    let is_of_cluster = page.header("X-Etcd-Cluster-ID") == Some(&format!("{cluster:x}"));
+    let current_revision = json["header"]["revision"].as_i64().filter(|_| is_of_cluster);
+    // Go leaves out the fields that are zero.
+    let hash = u32::try_from(json["hash"].as_u64().unwrap_or(0)).ok();
+    let (Some(current_revision), Some(hash)) = (current_revision, hash) else {
+        return Err(Refusal::Other("the response is no hash of this cluster".to_owned()));
+    };
+    let compact_revision = json["compact_revision"].as_i64().unwrap_or(0);
+    Ok(Hash { member, current_revision, compact_revision, hash })
+}
