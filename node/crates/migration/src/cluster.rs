@@ -2,7 +2,7 @@
 
 use quorum::MemberId;
 
-use crate::observed::{Listed, Observed, Status};
+use crate::observed::{Listed, Observed, PeerReply, PeerVersion, Status};
 use crate::version::Version;
 
 /// A cluster according to its leader, or to the first member that has answered.
@@ -57,19 +57,23 @@ impl Cluster {
                 .min_by_key(|(url, _)| !is_own(url));
             let peers = observed.peers.iter();
             let peers = peers.filter(|peer| listed.peer_urls.contains(&peer.url));
+            let mut of_cluster = peers.clone().filter(|peer| peer.reply == PeerReply::Cluster(id));
+            let version = of_cluster.find_map(|peer| peer.version.as_ref());
             Member {
                 listed: listed.clone(),
-                status: status.map(|(_, status)| status.clone()),
+                status: status.map(|(_, status)| completed(status.clone(), version)),
                 round_trip_us: peers.filter_map(|peer| peer.round_trip_us).min(),
             }
         });
-        let agreed = all().filter_map(|status| Version::parse(status.cluster_version.as_ref()?));
+        let members: Vec<Member> = members.collect();
+        let agreed = all().chain(members.iter().filter_map(|member| member.status.as_ref()));
+        let agreed = agreed.filter_map(|status| Version::parse(status.cluster_version.as_ref()?));
         let own = all().filter_map(|status| Version::parse(&status.version));
         Some(Cluster {
             id,
             leader,
             version: agreed.min().or(own.min()).map(Version::series),
-            members: members.collect(),
+            members,
         })
     }
 
@@ -102,4 +106,17 @@ impl Cluster {
     pub(crate) fn tolerates_a_restart(&self) -> bool {
         self.voters() > quorum::need(self.voters())
     }
+}
+
+/// Takes from the peer port what a client port without HTTP does not show.
+fn completed(mut status: Status, peer: Option<&PeerVersion>) -> Status {
+    let Some(peer) = peer.filter(|_| status.is_program_unknown) else { return status };
+    status.is_program_unknown = false;
+    status.is_quorate = peer.is_quorate;
+    // Without a hold, a member announces a release; a cluster version has the patch number 0.
+    status.holds_version = peer.is_quorate && peer.server == peer.cluster;
+    if Version::parse(&peer.cluster).is_some() {
+        status.cluster_version = Some(peer.cluster.clone());
+    }
+    status
 }

@@ -93,9 +93,13 @@ codes! {
     VersionUnsupported "version_unsupported" Blocker BOTH;
     ClusterVersionLow "cluster_version_low" Blocker BOTH;
     DowngradeEnabled "downgrade_enabled" Blocker BOTH;
+    VersionAppliesDifferently "version_applies_differently" Blocker BOTH;
     VersionLacksFixes "version_lacks_fixes" Warning BOTH;
+    VersionDiffersInAlarm "version_differs_in_alarm" Warning BOTH;
+    LogReplayed "log_replayed" Warning JOIN;
     VersionsDiffer "versions_differ" Warning BOTH;
     ProgramUnknown "program_unknown" Warning BOTH;
+    MetricsUnread "metrics_unread" Warning BOTH;
     HoldMissing "hold_missing" Warning BOTH;
     PartlyMoved "partly_moved" Note BOTH;
 
@@ -115,6 +119,7 @@ codes! {
     V2Keys "v2_keys" Blocker BOTH;
     DiskFull "disk_full" Blocker BOTH;
     V2Served "v2_served" Warning BOTH;
+    V2Unknown "v2_unknown" Warning BOTH;
     SpaceLow "space_low" Warning BOTH;
     DiskSmall "disk_small" Warning BOTH;
     DatabaseFragmented "database_fragmented" Note JOIN;
@@ -149,6 +154,7 @@ codes! {
     SettingsToCopy "settings_to_copy" Note JOIN;
     FlagWarning "flag_warning" Note BOTH;
     VariablesUnseen "variables_unseen" Note BOTH;
+    RequestsCanDiverge "requests_can_diverge" Note BOTH;
 }
 
 /// One observation that matters for a move, and what to do about it.

@@ -17,6 +17,7 @@
 
 pub mod agreement;
 mod cluster;
+mod differences;
 mod finding;
 mod observed;
 mod procedure;
@@ -29,7 +30,7 @@ pub use cluster::{Cluster, Member};
 pub use finding::{Code, Finding, Method, Severity};
 pub use observed::{
     Access, Alarm, Disk, Endpoint, Failure, Flags, Listed, Login, NewCertificate, NewMember,
-    Observed, Peer, PeerReply, Status, Token, V2,
+    Observed, Peer, PeerReply, PeerVersion, Status, Token, V2,
 };
 pub use quorum::MemberId;
 pub use rules::SETTINGS;

@@ -83,8 +83,10 @@ pub struct Status {
     pub version: String,
     pub cluster_version: Option<String>,
     pub is_quorate: bool,
-    /// The metrics of this member could not be read, so it may run Quorate nevertheless.
+    /// Neither its metrics nor its peer port name the program, so it may run Quorate nevertheless.
     pub is_program_unknown: bool,
+    /// The metrics could not be read; they show the connections to peers, and the quota of etcd 3.5.
+    pub lacks_metrics: bool,
     /// `--hold-cluster-version` of the member keeps the cluster at its version.
     pub holds_version: bool,
     pub is_downgrading: bool,
@@ -131,6 +133,8 @@ pub enum V2 {
     /// It has no keys, or they cannot be read.
     Served,
     HasKeys,
+    /// The endpoint has returned no page.
+    Unknown,
 }
 
 /// The command line of a member, as Quorate's own parser reads it.
@@ -162,6 +166,16 @@ pub struct Peer {
     pub not_after_s: Option<i64>,
     pub round_trip_us: Option<u64>,
     pub is_downgrading: bool,
+    pub version: Option<PeerVersion>,
+}
+
+/// `/version` of a peer port.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PeerVersion {
+    /// With `--hold-cluster-version`, the version that is held.
+    pub server: String,
+    pub cluster: String,
+    pub is_quorate: bool,
 }
 
 /// The result of a request for the member list on the peer port.

@@ -2,6 +2,7 @@
 
 mod auth;
 mod data;
+mod entries;
 mod flags;
 mod members;
 mod network;
@@ -74,6 +75,7 @@ pub(crate) fn apply(observed: &Observed, cluster: &Cluster, findings: &mut Findi
     versions::check(observed, cluster, findings);
     members::check(observed, cluster, findings);
     data::check(observed, cluster, findings);
+    entries::check(observed, cluster, findings);
     auth::check(observed, cluster, findings);
     network::check(observed, cluster, findings);
     flags::check(cluster, findings);

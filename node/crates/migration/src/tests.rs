@@ -47,6 +47,7 @@ fn healthy(voters: u64) -> Observed {
         not_after_s: Some(NOW_S + 30 * DAY_S),
         round_trip_us: Some(100_000),
         is_downgrading: false,
+        version: None,
     };
     Observed {
         now_s: NOW_S,
@@ -89,6 +90,19 @@ impl Observed {
             status.version = version.to_owned();
             status.cluster_version = Some(version.to_owned());
         });
+    }
+
+    /// The second member serves only gRPC to clients, and announces this version to its peers.
+    fn without_http(&mut self, server: &str, is_quorate: bool) {
+        let status = self.status(1);
+        status.is_program_unknown = true;
+        status.lacks_metrics = true;
+        status.v2 = V2::Unknown;
+        if is_quorate {
+            status.version = "3.7.3".to_owned();
+        }
+        let version = PeerVersion { server: server.into(), cluster: "3.6.0".into(), is_quorate };
+        self.peers[1].version = Some(version);
     }
 
     fn alarm(&mut self, kind: &str) {
@@ -135,8 +149,9 @@ fn outcome(observed: &Observed, wanted: Option<Method>) -> String {
         (Verdict::Ready(method), _) => format!("{}:", method.as_str()),
         (verdict, _) => format!("{}:", verdict.as_str()),
     };
-    // Every visible command line has this note.
-    for finding in report.findings.iter().filter(|finding| finding.code != Code::VariablesUnseen) {
+    // Every visible command line has the first note, and every release of etcd the second.
+    let common = [Code::VariablesUnseen, Code::RequestsCanDiverge];
+    for finding in report.findings.iter().filter(|finding| !common.contains(&finding.code)) {
         assert!(!finding.next_step.is_empty());
         text += &format!(" {}", finding.code.as_str());
         text.extend(finding.members.iter().map(|id| format!("@{id}")));
@@ -160,9 +175,17 @@ const CASES: &[Case] = &[
     // Versions.
     (|seen| seen.versions("3.4.37"), "snapshot_only: version_too_old@1@2@3 v2_unchecked"),
     (|seen| seen.versions("3.5.15"), "not_yet: version_unsupported@1@2@3 v2_unchecked"),
-    (|seen| seen.versions("3.5.16"), "both: version_lacks_fixes@1@2@3 v2_unchecked"),
-    (|seen| seen.versions("3.5.25"), "both: version_lacks_fixes@1@2@3 v2_unchecked"),
-    (|seen| seen.versions("3.5.26"), "both: v2_unchecked"),
+    (|seen| seen.versions("3.5.16"), "both: version_lacks_fixes@1@2@3 version_differs_in_alarm@1@2@3 v2_unchecked"),
+    (|seen| seen.versions("3.5.25"), "both: version_lacks_fixes@1@2@3 version_differs_in_alarm@1@2@3 v2_unchecked"),
+    (|seen| seen.versions("3.5.26"), "both: version_differs_in_alarm@1@2@3 v2_unchecked"),
+    (|seen| seen.versions("3.5.33"), "both: v2_unchecked"),
+    (|seen| seen.versions("3.7.0"), "both: version_differs_in_alarm@1@2@3"),
+    (|seen| { seen.status(1).version = "3.6.10".into(); seen.login(jwt(2048)); }, "not_yet: version_applies_differently@2 log_replayed tokens_jwt"),
+    (|seen| { seen.status(1).version = "3.6.11".into(); seen.login(jwt(2048)); }, "both: version_differs_in_alarm@2 log_replayed tokens_jwt"),
+    (|seen| { seen.versions("3.5.35"); seen.login(jwt(2048)); }, "both: version_differs_in_alarm@1@2@3 log_replayed tokens_jwt v2_unchecked"),
+    (|seen| { seen.versions("3.5.36"); seen.login(jwt(2048)); }, "both: log_replayed tokens_jwt v2_unchecked"),
+    (|seen| { seen.status(1).version = "3.6.13".into(); seen.alarm("NOSPACE") }, "not_yet: version_applies_differently@2 alarm_nospace@2"),
+    (|seen| { seen.status(1).version = "3.6.13".into(); seen.status(0).database_bytes = 1_750_000_000 }, "not_yet: version_applies_differently@2 space_low@1"),
     (|seen| seen.versions("3.7.99-rc.1"), "both:"),
     (|seen| seen.versions("3.8.0"), "not_yet: version_unsupported@1@2@3"),
     (|seen| seen.status(1).version = "3".into(), "not_yet: version_unsupported@2"),
@@ -175,6 +198,10 @@ const CASES: &[Case] = &[
     (|seen| { seen.versions("3.7.3"); seen.status(1).is_quorate = true }, "both: partly_moved@2"),
     (|seen| seen.all(|status| status.is_quorate = true), "moved:"),
     (|seen| seen.status(1).is_program_unknown = true, "both: program_unknown@2"),
+    (|seen| { seen.status(1).is_program_unknown = true; seen.status(1).version = "3.7.3".into() }, "both: program_unknown@2"),
+    (|seen| seen.without_http("3.6.16", false), "both: metrics_unread@2"),
+    (|seen| seen.without_http("3.7.3", true), "both: metrics_unread@2 hold_missing@2 partly_moved@2"),
+    (|seen| seen.without_http("3.6.0", true), "both: metrics_unread@2 partly_moved@2"),
     (|seen| { let mut balancer = seen.endpoints[1].clone(); balancer.url = "https://all:2379".into(); seen.endpoints.insert(0, balancer); seen.status(0).is_quorate = true }, "both:"),
     // Members.
     (|seen| seen.all(|status| status.leader = None), "not_yet: no_leader"),
@@ -200,6 +227,7 @@ const CASES: &[Case] = &[
     // Data.
     (|seen| seen.status(1).v2 = V2::HasKeys, "not_yet: v2_keys"),
     (|seen| seen.status(1).v2 = V2::Served, "both: v2_served"),
+    (|seen| { seen.versions("3.5.36"); seen.status(1).v2 = V2::Unknown }, "both: v2_unknown"),
     (|seen| seen.all(|status| status.quota_bytes = 1_250_000_000), "both: space_low@1@2@3 settings_to_copy@1@2@3"),
     (|seen| seen.all(|status| status.quota_bytes = -1), "both: settings_to_copy@1@2@3"),
     (|seen| seen.all(|status| status.quota_bytes = 0), "both:"),
@@ -210,13 +238,13 @@ const CASES: &[Case] = &[
     (|seen| seen.disk = None, "both: disk_unchecked"),
     // Auth.
     (|seen| seen.access = Access::Unknown("late".into()), "not_yet: auth_unknown"),
-    (|seen| _ = seen.login(Some(Token::Simple)), "both: tokens_simple"),
-    (|seen| _ = seen.login(jwt(2048)), "both: tokens_jwt"),
-    (|seen| _ = seen.login(jwt(1024)), "not_yet: jwt_key_unsupported"),
-    (|seen| _ = seen.login(None), "both: tokens_unknown"),
-    (|seen| { seen.login(None); seen.set("auth-token", "jwt") }, "both: tokens_jwt"),
-    (|seen| seen.login(Some(Token::Simple)).is_root = false, "in-place: root_required tokens_simple"),
-    (|seen| seen.login(Some(Token::Simple)).lacks_root_role = true, "both: tokens_simple root_role_missing"),
+    (|seen| _ = seen.login(Some(Token::Simple)), "both: log_replayed tokens_simple"),
+    (|seen| _ = seen.login(jwt(2048)), "both: log_replayed tokens_jwt"),
+    (|seen| _ = seen.login(jwt(1024)), "not_yet: jwt_key_unsupported log_replayed"),
+    (|seen| _ = seen.login(None), "both: log_replayed tokens_unknown"),
+    (|seen| { seen.login(None); seen.set("auth-token", "jwt") }, "both: log_replayed tokens_jwt"),
+    (|seen| seen.login(Some(Token::Simple)).is_root = false, "in-place: root_required log_replayed tokens_simple"),
+    (|seen| seen.login(Some(Token::Simple)).lacks_root_role = true, "both: log_replayed tokens_simple root_role_missing"),
     // The network.
     (|seen| seen.peers[1].reply = PeerReply::Unreachable("refused".into()), "in-place: peer_unreachable@2"),
     (|seen| seen.peers[1].reply = PeerReply::Cluster(7), "in-place: peer_unreachable@2"),
@@ -257,6 +285,20 @@ fn each_observation_has_its_findings_and_each_code_a_case() {
         found.extend(assess(&observed, None).findings.iter().map(|finding| finding.code));
     }
     assert_eq!(found, Code::ALL.iter().copied().collect());
+}
+
+#[test]
+fn a_release_that_applies_entries_differently_names_its_successor() {
+    for (version, expected) in [
+        ("3.5.16", "3.5.30 or newer first; from 3.5.36 on, it also agrees during an alarm"),
+        ("3.6.8", "3.6.11 or newer first; from 3.6.14 on, it also agrees during an alarm"),
+    ] {
+        let mut observed = healthy(3);
+        observed.versions(version);
+        observed.login(None);
+        let finding = assess(&observed, None).findings.remove(0);
+        assert!(finding.next_step.ends_with(expected), "{finding:?}");
+    }
 }
 
 #[test]

@@ -20,8 +20,14 @@ const DEADLINE: Duration = Duration::from_secs(120);
 const TIMEOUT: &str = "--timeout=30000";
 
 /// Findings that depend on the machine's load and disk, or that all members on loopback have.
-const IGNORED: [&str; 5] =
-    ["round_trip_high", "disk_small", "disk_unchecked", "peer_url_local", "variables_unseen"];
+const IGNORED: &[&str] = &[
+    "round_trip_high",
+    "disk_small",
+    "disk_unchecked",
+    "peer_url_local",
+    "variables_unseen",
+    "requests_can_diverge",
+];
 
 /// Configures members of a version of etcd.
 fn prepare(program: &str, members: usize, flags: &[&str]) -> Option<Cluster> {
@@ -108,7 +114,11 @@ pub(crate) fn expect_too_old(etcd_3_4: &Path) {
 #[test]
 fn each_version_can_move_and_is_not_changed_by_the_check() {
     for (program, series, codes) in [
-        ("etcd-3.5.16", "3.5", "version_lacks_fixes restart_costs_quorum v2_unchecked"),
+        (
+            "etcd-3.5.16",
+            "3.5",
+            "version_lacks_fixes version_differs_in_alarm restart_costs_quorum v2_unchecked",
+        ),
         ("etcd-3.5.35", "3.5", "restart_costs_quorum v2_unchecked"),
         ("etcd-last-release", "3.6", "restart_costs_quorum"),
         ("etcd", "3.7", "restart_costs_quorum"),
@@ -198,19 +208,29 @@ fn a_cluster_of_quorate_has_moved() {
 }
 
 #[test]
-fn a_port_without_http_shows_the_version_to_hold() {
+fn a_port_without_http_shows_the_program_and_the_hold() {
     let http = format!("--listen-client-http-urls=http://127.0.0.1:{}", free());
     let spec = Spec::of(Kind::Quorate, 1).flag("--hold-cluster-version=3.6");
     let Some(mut cluster) = Cluster::prepare(&spec.flag(&http)) else {
         return report_skipped_test("migrate_check", MISSING);
     };
     cluster.members[0].spawn();
-    let expected = "0 ready: program_unknown flags_unseen";
     eventually("the cluster version", DEADLINE, || {
-        let report = until(&cluster, &["--method=join"], expected);
+        let report = until(&cluster, &["--method=join"], "0 moved:");
         let is_held = report["cluster"]["cluster_version"] == "3.6";
         is_held.then_some(()).ok_or_else(|| report.to_string())
     });
+    let output = text(&run(&cluster, &[], &[]));
+    assert!(output.contains("without --hold-cluster-version"), "{output}");
+}
+
+#[test]
+fn a_port_without_http_leaves_the_v2_api_unknown() {
+    let http = format!("--listen-client-http-urls=http://127.0.0.1:{}", free());
+    let Some(cluster) = start("etcd-3.5.35", 1, &[&http, "--enable-v2"]) else {
+        return;
+    };
+    until(&cluster, &["--method=join"], "0 ready: metrics_unread v2_unknown flags_unseen");
 }
 
 #[test]
@@ -277,8 +297,9 @@ fn flags_and_v2_keys_are_reported_without_secrets_or_control_characters() {
 #[test]
 fn auth_needs_the_password_of_root_and_shows_its_tokens() {
     // etcd 3.5.16 returns its status to everyone.
-    for (program, token, of_version) in
-        [("etcd-3.5.16", "simple", "version_lacks_fixes "), ("etcd", "jwt", "")]
+    let blocked = ("version_applies_differently ", "version_lacks_fixes ", 3, "not_yet");
+    for (program, token, (blocker, warning, exit_code, verdict)) in
+        [("etcd-3.5.16", "simple", blocked), ("etcd", "jwt", ("", "", 0, "ready"))]
     {
         let Some(mut cluster) = prepare(program, 1, &["--bcrypt-cost=4"]) else {
             return;
@@ -306,15 +327,19 @@ fn auth_needs_the_password_of_root_and_shows_its_tokens() {
             _ => "v2_unchecked tokens_simple",
         };
         let reader = ["--method=join", "--user=reader", "--password=SECRET"];
-        let expected = format!("3 not_yet: root_required {of_version}{notes} settings_to_copy");
+        let expected = format!(
+            "3 not_yet: {blocker}root_required {warning}log_replayed {notes} settings_to_copy"
+        );
         until(&cluster, &reader, &expected);
-        let expected = format!("0 ready: {of_version}{notes} root_role_missing settings_to_copy");
+        let expected = format!(
+            "{exit_code} {verdict}: {blocker}{warning}log_replayed {notes} root_role_missing settings_to_copy"
+        );
         let report = until(&cluster, &["--method=join", "--user=root:SECRET"], &expected);
         assert_eq!(report["auth"], json!({"enabled": true, "root": true, "token": token}));
 
         let variables = [("ETCDCTL_USER", "root"), ("ETCDCTL_PASSWORD", "SECRET")];
         let output = run(&cluster, &[], &variables);
-        assert!(output.status.success(), "{}", text(&output));
+        assert_eq!(output.status.code(), Some(exit_code), "{}", text(&output));
         assert!(!format!("{}{report}", text(&output)).contains("SECRET"), "{report:#}");
         assert!(before.is_u64() && state() == before);
     }

@@ -101,6 +101,16 @@ fn v2(cluster: &Cluster, findings: &mut Findings) {
             "the cluster serves the v2 API, which Quorate does not have",
             "make sure that no client uses it, and that it has no keys that you need",
         );
+    } else if cluster.old_statuses().any(|status| {
+        let version = Version::parse(&status.version);
+        status.v2 == V2::Unknown && version.is_some_and(|version| version < WITHOUT_V2_MIN)
+    }) {
+        findings.add(
+            Code::V2Unknown,
+            None,
+            "/v2/keys cannot be read, so the cluster may serve the v2 API and have keys of it, which Quorate drops",
+            "request /v2/keys/ at the --listen-client-http-urls of each member, and copy the keys that you need",
+        );
     } else if versions.any(|version| version < WITHOUT_V2_MIN) {
         findings.add(
             Code::V2Unchecked,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::cluster::Cluster;
+use crate::differences;
 use crate::finding::{Code, Findings};
 use crate::observed::{Observed, Status};
 use crate::version::Version;
@@ -17,18 +18,31 @@ const REPAIRING_MIN: Version = Version::new(3, 5, 26);
 const SERIES_MAX: Version = Version::new(3, 7, 0);
 
 pub(super) fn check(observed: &Observed, cluster: &Cluster, findings: &mut Findings) {
+    for status in cluster.statuses().filter(|status| status.lacks_metrics) {
+        findings.add(
+            Code::MetricsUnread,
+            Some(status.member),
+            "the endpoint returns no metrics of the member, so its connections to its peers are unknown, and the quota of etcd 3.5",
+            "if it is a load balancer, add an endpoint of the member; otherwise read /metrics at its HTTP port",
+        );
+    }
     for status in cluster.old_statuses() {
         of_member(status, findings);
         if status.is_program_unknown {
             findings.add(
                 Code::ProgramUnknown,
                 Some(status.member),
-                "the metrics of the member cannot be read at its endpoint, so it is taken for etcd",
-                "if it runs Quorate already, it needs no move; confirm the version to hold with `etcdcluster` at /version of its HTTP port",
+                "neither the metrics of the member nor /version of its peer port can be read, so it is taken for etcd",
+                "with TLS between the peers, pass --peer-cert-file and --peer-key-file; if it runs Quorate already, confirm that it has --hold-cluster-version",
             );
         }
     }
-    let versions = cluster.old_statuses();
+    // Quorate reports 3.7, so such a member is no evidence of an unfinished upgrade.
+    let may_be_quorate = |status: &Status| {
+        let version = Version::parse(&status.version);
+        status.is_program_unknown && version.is_some_and(|version| version.series() == SERIES_MAX)
+    };
+    let versions = cluster.old_statuses().filter(|status| !may_be_quorate(status));
     let versions = versions.filter_map(|status| Version::parse(&status.version));
     let series: BTreeSet<Version> = versions.map(Version::series).collect();
     if series.len() > 1 {
@@ -88,7 +102,8 @@ fn of_moved(status: &Status, cluster: &Cluster, findings: &mut Findings) {
 }
 
 fn of_member(status: &Status, findings: &mut Findings) {
-    let upgrade = format!("upgrade one member after the other to etcd {REPAIRING_MIN} or newer");
+    let advised = differences::advised(REPAIRING_MIN);
+    let upgrade = format!("upgrade one member after the other to etcd {advised} or newer");
     let (code, message, next_step) = match Version::parse(&status.version) {
         None => (
             Code::VersionUnsupported,

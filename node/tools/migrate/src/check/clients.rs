@@ -60,7 +60,9 @@ impl Clients {
             let socket = self.cluster.security.connect_http1(endpoint).await.ok()?;
             let not_after_s =
                 socket.peer_certificate().and_then(|certificate| certificate.expiry());
-            let page = Page::get(socket, endpoint, path).await.ok()?;
+            let Ok(page) = Page::get(socket, endpoint, path).await else {
+                return Some(Fetched { not_after_s, ..Fetched::default() });
+            };
             Some(Fetched {
                 status: page.status,
                 json: serde_json::from_str(&page.body).unwrap_or_default(),
@@ -96,6 +98,7 @@ fn status(answer: Answer) -> Status {
         version: answer.version,
         is_quorate: answer.program == Program::Quorate,
         is_program_unknown: answer.program == Program::Unknown,
+        lacks_metrics: answer.program == Program::Unknown,
         holds_version: answer.holds_version,
         is_downgrading: answer.is_downgrading,
         database_bytes: bytes(answer.database_bytes),
@@ -120,6 +123,7 @@ fn v2(root: &Fetched) -> V2 {
         200 if keys.is_some_and(|keys| !keys.is_empty()) => V2::HasKeys,
         // The v2 API has users of its own.
         200 | 401 => V2::Served,
-        _ => V2::NotServed,
+        404 => V2::NotServed,
+        _ => V2::Unknown,
     }
 }

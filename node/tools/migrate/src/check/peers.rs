@@ -9,7 +9,7 @@ use std::net::ToSocketAddrs as _;
 use std::time::{Duration, Instant};
 
 use client::Page;
-use migration::{Peer, PeerReply};
+use migration::{Peer, PeerReply, PeerVersion};
 use tls::Connector;
 use tokio::net::TcpStream;
 
@@ -18,8 +18,8 @@ use tokio::net::TcpStream;
 const NOT_VERIFIED: &str = "tls: failed to verify certificate: ";
 const ALERT: &str = "remote error: ";
 
-/// The only body that is needed is `true` or `false`.
-const BODY_BYTES_MAX: u64 = 5;
+/// Enough for `/version`, the longest body that is needed.
+const BODY_BYTES_MAX: u64 = 256;
 
 /// The TLS settings of the new member.
 #[derive(Clone)]
@@ -38,6 +38,7 @@ pub(super) async fn probe(url: String, dialer: Dialer, timeout: Duration) -> Pee
         not_after_s: None,
         round_trip_us: None,
         is_downgrading: false,
+        version: None,
     };
     // At the timeout, the results so far are kept.
     let _ = tokio::time::timeout(timeout, requests(&mut peer, &dialer, timeout)).await;
@@ -76,12 +77,23 @@ async fn requests(peer: &mut Peer, dialer: &Dialer, timeout: Duration) {
         }
         Err(reply) => reply,
     };
-    // The status of etcd 3.5 does not show a downgrade. Without a quorum this request waits, so it is
-    // the last one.
     if matches!(peer.reply, PeerReply::Cluster(_)) {
+        let page = get(peer, dialer, "/version", timeout).await;
+        peer.version = page.ok().and_then(|page| version(&page));
+        // The status of etcd 3.5 does not show a downgrade. Without a quorum this request waits, so
+        // it is the last one.
         let page = get(peer, dialer, "/downgrade/enabled", timeout).await;
         peer.is_downgrading = page.is_ok_and(|page| page.body.trim() == "true");
     }
+}
+
+fn version(page: &Page) -> Option<PeerVersion> {
+    let json: serde_json::Value = serde_json::from_str(&page.body).ok()?;
+    Some(PeerVersion {
+        server: json["etcdserver"].as_str()?.to_owned(),
+        cluster: json["etcdcluster"].as_str()?.to_owned(),
+        is_quorate: json["quorate"].is_string(),
+    })
 }
 
 async fn get(
