@@ -64,6 +64,9 @@ const CONTAINERD_LINK_FLAGS: &str =
 /// they are built only if they are named, as `make test-kube` and `make run-kube` do.
 pub(crate) const NODE: &[&str] = &["kube-node", "containerd", "coredns"];
 
+/// Releases of etcd that only the long suite `migration` uses. They are built only if they are named.
+pub(crate) const MIGRATION: &[&str] = &["etcd-3.5.30", "etcd-3.5.37"];
+
 struct Program {
     /// The name of the executable.
     name: &'static str,
@@ -232,6 +235,32 @@ const TOOLSETS: &[Toolset] = &[
             package: "go.etcd.io/etcd/server/v3",
             kind: Kind::Main,
             version: Some(("--version", "etcd Version: 3.5.35")),
+        }],
+    },
+    // The oldest release that may move with auth.
+    Toolset {
+        name: "etcd-3.5.30",
+        module: "tests/tools/etcd-3.5.30",
+        sources: &[],
+        link_flags: "-s -w",
+        programs: &[Program {
+            name: "etcd-3.5.30",
+            package: "go.etcd.io/etcd/server/v3",
+            kind: Kind::Main,
+            version: Some(("--version", "etcd Version: 3.5.30")),
+        }],
+    },
+    // The newest 3.5, which checks permissions during an alarm.
+    Toolset {
+        name: "etcd-3.5.37",
+        module: "tests/tools/etcd-3.5.37",
+        sources: &[],
+        link_flags: "-s -w",
+        programs: &[Program {
+            name: "etcd-3.5.37",
+            package: "go.etcd.io/etcd/server/v3",
+            kind: Kind::Main,
+            version: Some(("--version", "etcd Version: 3.5.37")),
         }],
     },
     Toolset {
@@ -412,7 +441,7 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
         [] => names
             .into_iter()
             .filter(|name| !NODE.contains(name) && !releases::NAMES.contains(name))
-            .filter(|name| !packaged::APPLICATIONS.contains(name))
+            .filter(|name| !packaged::APPLICATIONS.contains(name) && !MIGRATION.contains(name))
             .collect(),
         _ => chosen.iter().map(String::as_str).collect(),
     };

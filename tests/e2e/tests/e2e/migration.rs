@@ -1,6 +1,7 @@
 //! Clusters of real etcd move to Quorate and back with the commands of `docs/migrate-from-etcd.md`,
 //! while clients write, watch and renew leases.
 
+mod agreement;
 mod clients;
 mod hold;
 mod long;

@@ -14,6 +14,7 @@ mod generator;
 mod permissions;
 mod request;
 mod store;
+mod traffic;
 mod txn;
 mod watches;
 
@@ -24,9 +25,9 @@ use testkit::{Cluster, Kind, Spec, report_skipped_test};
 pub(crate) use self::client::Client;
 use self::deviations::Deviations;
 use self::generator::{Generator, Step};
-use self::request::ROLES;
-pub(crate) use self::request::{Answer, Caller, Request};
+pub(crate) use self::request::{Answer, Caller, ROLES, Request};
 use self::store::Model;
+pub(crate) use self::traffic::Traffic;
 use self::watches::Watch;
 
 /// Requests for each seed. Authentication is enabled for the second half.

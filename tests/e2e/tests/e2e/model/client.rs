@@ -26,7 +26,7 @@ const USERS: [&str; 2] = ["root", "user"];
 pub(crate) struct Client {
     pub channel: Channel,
     /// Of [`USERS`], once authentication is enabled.
-    tokens: Vec<String>,
+    pub tokens: Vec<String>,
 }
 
 impl Client {
@@ -68,6 +68,13 @@ impl Client {
     pub(crate) fn enable_auth(&mut self) {
         let mut auth = AuthClient::new(self.channel.clone());
         runtime().block_on(auth.auth_enable(pb::AuthEnableRequest {})).expect("root exists");
+        self.log_in();
+    }
+
+    /// Replaces the tokens of both users.
+    pub(crate) fn log_in(&mut self) {
+        let mut auth = AuthClient::new(self.channel.clone());
+        self.tokens.clear();
         for user in USERS {
             let login = auth.authenticate(pb::AuthenticateRequest {
                 name: user.to_owned(),

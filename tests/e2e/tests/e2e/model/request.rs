@@ -6,7 +6,7 @@ use bytes::Bytes;
 use pb::response_op::Response;
 
 /// The roles of [`Caller::User`].
-pub(super) const ROLES: [&str; 2] = ["first", "second"];
+pub(crate) const ROLES: [&str; 2] = ["first", "second"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Caller {

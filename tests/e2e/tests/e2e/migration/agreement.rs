@@ -1,0 +1,188 @@
+//! Members of etcd and of Quorate store the same data, and `quorate migrate verify` finds those that
+//! do not.
+
+pub(super) mod differences;
+pub(super) mod traffic;
+
+use std::process::Command;
+
+use api::etcdserverpb as pb;
+use api::etcdserverpb::maintenance_client::MaintenanceClient;
+use pb::alarm_request::AlarmAction;
+use serde_json::Value;
+use testkit::{Cluster, Etcdctl, Kind, Spec, eventually, quorate, report_skipped_test, tool};
+
+use super::world::PATIENCE;
+use crate::api::calls::put;
+use crate::load::runtime;
+use crate::model::{Caller, Client, ROLES, Request};
+
+/// In place of the name of a tool.
+pub(super) const QUORATE: &str = "quorate";
+
+/// A cluster of several programs, with a client for each member.
+struct Mixed {
+    cluster: Cluster,
+    clients: Vec<Client>,
+    flags: Vec<String>,
+    has_auth: bool,
+}
+
+impl Mixed {
+    /// With auth, the members issue JSON Web Tokens. Returns `None` and reports the test as skipped
+    /// if a program is missing.
+    fn start(programs: &[&str], has_auth: bool, flags: &[&str]) -> Option<Mixed> {
+        let mixed = Mixed::prepare(programs, has_auth, flags);
+        let Some(mut mixed) = mixed else {
+            let reason = format!("run `cargo xtask tools` with the etcd of {programs:?}");
+            report_skipped_test("migration::agreement", &reason);
+            return None;
+        };
+        mixed.cluster.start_all();
+        mixed.clients[0].add_users(&ROLES);
+        if has_auth {
+            mixed.clients[0].enable_auth();
+            mixed.share_tokens();
+        }
+        // The other members have applied the users after this.
+        mixed.roles();
+        Some(mixed)
+    }
+
+    fn prepare(programs: &[&str], has_auth: bool, flags: &[&str]) -> Option<Mixed> {
+        let kind = |program: &&str| if *program == QUORATE { Kind::Quorate } else { Kind::Etcd };
+        let spec = Spec { kinds: programs.iter().map(kind).collect(), flags: Vec::new() };
+        let mut cluster = Cluster::prepare(&spec)?;
+        let key = cluster.dir().join("jwt.key");
+        std::fs::write(&key, "key").expect("the test's own directory");
+        let common = ["--unsafe-no-fsync", "--bcrypt-cost=4", "--strict-reconfig-check=false"];
+        let mut flags: Vec<String> =
+            common.iter().chain(flags).map(|flag| (*flag).into()).collect();
+        flags.push(format!("--auth-token=jwt,sign-method=HS256,priv-key={},ttl=2h", key.display()));
+        for (member, program) in cluster.members.iter_mut().zip(programs) {
+            member.flags.extend(flags.clone());
+            if *program != QUORATE {
+                member.program = Some(tool(program)?);
+            }
+        }
+        let clients =
+            cluster.endpoints().iter().map(|endpoint| Client::connect(endpoint)).collect();
+        Some(Mixed { cluster, clients, flags, has_auth })
+    }
+
+    /// Gives all clients the tokens of the first one.
+    fn share_tokens(&mut self) {
+        let tokens = self.clients[0].tokens.clone();
+        for client in &mut self.clients {
+            client.tokens.clone_from(&tokens);
+        }
+    }
+
+    /// Sends a request that must succeed to the first member.
+    fn call(&self, caller: Caller, request: Request) {
+        let answer = self.clients[0].call(caller, &request);
+        answer.unwrap_or_else(|error| panic!("{request:?}: {error}"));
+    }
+
+    /// The roles according to each member. The request passes through the log.
+    fn roles(&self) -> Vec<String> {
+        let of = |client: &Client| {
+            eventually("the roles", PATIENCE, || {
+                let roles = ROLES.map(|role| client.call(Caller::Root, &Request::RoleGet(role)));
+                let roles: Result<Vec<_>, String> = roles.into_iter().collect();
+                Ok(format!("{:?}", roles?))
+            })
+        };
+        self.clients.iter().map(of).collect()
+    }
+
+    /// Through the first member.
+    fn alarm(&self, action: AlarmAction, alarm: pb::AlarmType) {
+        let request = pb::AlarmRequest { action: action.into(), member_id: 1, alarm: alarm.into() };
+        let client = &self.clients[0];
+        let mut maintenance = MaintenanceClient::new(client.channel.clone());
+        eventually("the change of the alarm", PATIENCE, || {
+            let response = runtime().block_on(maintenance.alarm(client.by(Caller::Root, request)));
+            response.map_err(|status| status.to_string())
+        });
+    }
+
+    fn etcdctl(&self) -> Etcdctl {
+        let etcdctl = self.cluster.members[0].etcdctl();
+        let etcdctl = etcdctl.flag("--command-timeout", "60s").flag("--dial-timeout", "60s");
+        if self.has_auth { etcdctl.flag("--user", "root:root") } else { etcdctl }
+    }
+
+    /// Adds and starts a learner, and returns its ID.
+    fn add_learner(&mut self, program: &str) -> String {
+        let etcdctl = self.etcdctl();
+        let kind = if program == QUORATE { Kind::Quorate } else { Kind::Etcd };
+        let learner = self.cluster.add_member(kind, &self.flags);
+        learner.program = (program != QUORATE).then(|| tool(program).expect("it runs already"));
+        let url = format!("--peer-urls={}", learner.peer_url);
+        let added = etcdctl.json(&["member", "add", &learner.name, "--learner", &url]);
+        learner.start();
+        format!("{:x}", added["member"]["ID"].as_u64().expect("an ID"))
+    }
+
+    /// Runs a command of `quorate migrate` through the first member; returns its exit code and output.
+    fn migrate(&self, arguments: &[&str]) -> (i32, String) {
+        let output = Command::new(quorate())
+            .arg("migrate")
+            .args(arguments)
+            .args(["--timeout=30000", "--endpoints", &self.cluster.members[0].client_url])
+            .args(self.has_auth.then_some("--user=root:root"))
+            .env_clear()
+            .output()
+            .expect("quorate starts");
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        (output.status.code().expect("no signal"), text)
+    }
+
+    /// Returns the report of `verify`, once all members answer, and checks its verdict.
+    fn verify(&self, expected: &str, context: &str) -> Value {
+        let (code, report) = eventually("the answers of all members", PATIENCE, || {
+            let (code, text) = self.migrate(&["verify", "--json"]);
+            let report: Value = serde_json::from_str(&text).expect(&text);
+            let first = report["findings"][0]["code"].as_str();
+            let is_early = matches!(first, Some("member_unanswered" | "no_member_list"));
+            if is_early { Err(text) } else { Ok((code, report)) }
+        });
+        assert_eq!(report["verdict"], expected, "{context}: {report:#}");
+        assert_eq!(code, if expected == "equal" { 0 } else { 3 });
+        report
+    }
+}
+
+#[test]
+fn learners_of_a_quiet_compacted_cluster_are_equal_and_a_dead_member_is_unknown() {
+    let program = "etcd-last-release";
+    let Some(mut mixed) = Mixed::start(&[program], true, &["--max-learners=2"]) else {
+        return;
+    };
+    for value in ["1", "2", "3"] {
+        mixed.call(Caller::Root, Request::Put(put("a", value)));
+    }
+    mixed.call(Caller::Root, Request::Compact(4));
+    mixed.add_learner(program);
+    mixed.add_learner(QUORATE);
+    // After a restart it has no stored hash of the compaction, unlike the others.
+    mixed.verify("equal", "before the restart");
+    mixed.cluster.members[2].terminate();
+
+    let (code, text) = mixed.migrate(&["verify"]);
+    assert_eq!(code, 1, "{text}");
+    assert!(text.contains("member_unanswered: m2 cannot be asked"), "{text}");
+    assert!(text.ends_with("verdict: unknown; not all members could be compared\n"), "{text}");
+
+    mixed.cluster.members[2].start();
+    let report = mixed.verify("equal", "after the restart");
+    assert_eq!(report["revision"], 4);
+    let members = report["members"].as_array().expect("members");
+    assert!(members.iter().all(|member| member["compact_revision"] == 4), "{report:#}");
+}
+
+#[test]
+fn etcd_3_5_stores_what_quorate_stores_after_generated_traffic() {
+    traffic::run(&["etcd-3.5.35"], true, 0..1, 300);
+}
