@@ -10,16 +10,12 @@ use membership::{MemberId, Membership, Version};
 use prost::Message as _;
 
 use crate::check;
+use crate::etcd_readable::WITHOUT_V2;
 
 /// The longest key in etcd's database, that of bbolt. A user or role with a longer name would end
 /// every etcd member that adds it. The names of users and roles are the only keys of the database
 /// that clients choose.
 pub const KEY_BYTES_MAX: usize = 32_768;
-
-/// Members from this version on end at a v2 request that is not about the cluster, and those from
-/// 3.7 on at every v2 request. Only older members propose them. While the cluster version is lower,
-/// there is such a member, or the cluster has no version yet.
-const WITHOUT_V2: Version = Version::new(3, 6);
 
 /// Whether the applier of this version, and those of etcd members, can apply the data of a normal
 /// entry. A leader and its followers call it for proposals that another member has forwarded.
@@ -195,6 +191,8 @@ fn check_legacy(request: &RequestV2, cluster: &Membership) -> Result<(), String>
     match legacy::read(request)? {
         LegacyRequest::Version(version) => Err(only_by_leader(&version)),
         LegacyRequest::Attributes { id, .. } => check_member(id, cluster),
+        // Without it, a member that serves the v2 API reports itself as unhealthy.
+        LegacyRequest::Routine => Ok(()),
     }
 }
 
@@ -361,6 +359,28 @@ mod tests {
             (&new, "/0/version", "3.5.0"),
         ] {
             assert!(check(version.clone(), path, val).is_err(), "{version} {path} {val}");
+        }
+    }
+
+    #[test]
+    fn the_health_check_and_the_clock_of_an_old_member_are_accepted() {
+        for (minor, method, path, is_accepted) in [
+            (5, "QGET", "", true),
+            (5, "SYNC", "", true),
+            (5, "QGET", "/1/key", false),
+            (5, "DELETE", "", false),
+            (6, "QGET", "", false),
+            (6, "SYNC", "", false),
+        ] {
+            let request = RequestV2 {
+                id: 7,
+                method: method.to_owned(),
+                path: path.to_owned(),
+                ..RequestV2::default()
+            };
+            let cluster = cluster(Version::new(3, minor));
+            let result = check_proposal(&request.encode_to_vec().into(), &cluster);
+            assert_eq!(result.is_ok(), is_accepted, "3.{minor} {method} {path}: {result:?}");
         }
     }
 

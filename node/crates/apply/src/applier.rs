@@ -41,6 +41,8 @@ pub struct Applier {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) alarms: Arc<Alarms>,
     pub(crate) auth: Arc<Auth>,
+    /// Whether v2 requests were applied for which no snapshot was forced yet.
+    pub(crate) has_v2_entries: bool,
 }
 
 impl Applier {
@@ -88,6 +90,7 @@ impl Applier {
             cluster,
             alarms: Arc::new(alarms),
             auth: Arc::new(auth),
+            has_v2_entries: false,
         })
     }
 

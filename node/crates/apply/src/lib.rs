@@ -37,6 +37,7 @@ mod applier;
 pub mod check;
 mod conf;
 mod error;
+mod etcd_readable;
 mod kv;
 mod outcome;
 mod permission;

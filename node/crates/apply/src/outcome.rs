@@ -34,8 +34,8 @@ pub struct Hints {
     /// The database has exceeded its quota and there is no alarm yet: propose a `NOSPACE` alarm for
     /// this member, and send the response only after that was applied or has failed.
     pub raise_no_space: bool,
-    /// Create a snapshot soon: the cluster was downgraded, and entries that the older version
-    /// cannot read must be removed from the log.
+    /// Create a snapshot soon: the log has entries that an etcd of the cluster's version cannot
+    /// apply.
     pub force_snapshot: bool,
     /// The cluster version was set.
     pub version_changed: bool,

@@ -321,11 +321,14 @@ impl Applier {
         if outcome.request_id == 0 {
             outcome.request_id = request.id;
         }
+        self.has_v2_entries = true;
+        outcome.hints.force_snapshot = self.take_outdated_v2();
         match legacy::read(request) {
             Ok(LegacyRequest::Version(version)) => self.set_version(&version, outcome)?,
             Ok(LegacyRequest::Attributes { id, name, client_urls }) => {
                 self.set_attributes(id, name, client_urls, outcome)?;
             }
+            Ok(LegacyRequest::Routine) => {}
             Err(ignored) => outcome.ignored = Some(ignored),
         }
         Ok(())
@@ -351,7 +354,8 @@ impl Applier {
         let prior =
             self.cluster.update(|membership| membership.set_version(version.clone(), writer));
         outcome.hints.version_changed = true;
-        outcome.hints.force_snapshot = prior.is_some_and(|prior| version < prior);
+        outcome.hints.force_snapshot |= prior.is_some_and(|prior| version < prior);
+        outcome.hints.force_snapshot |= self.take_outdated_v2();
         outcome.result = Some(Ok(Response::Empty));
         Ok(())
     }

@@ -24,6 +24,7 @@ use testplatform::MemDisk;
 use crate::quota::Quota;
 use crate::{Applier, Config, Fatal, Outcome, Response, read_only_txn};
 
+mod etcd_readable;
 mod lease_keys;
 mod txn_limits;
 
@@ -252,7 +253,7 @@ fn v2_requests_of_older_members_set_attributes_and_cluster_version() {
     assert_eq!(node.applier.cluster().get().version(), Some(&Version::new(3, 5)));
 
     for ignored in [
-        v2("SYNC", "", ""),
+        v2("QGET", "/1/key", ""),
         v2("PUT", "/1/key", "value"),
         v2("PUT", "/0/members/xyz/attributes", "{}"),
         v2("PUT", "/0/members/00000000000000001/attributes", "{}"),

@@ -13,6 +13,9 @@ pub enum LegacyRequest {
     Attributes { id: MemberId, name: String, client_urls: Vec<String> },
     /// `PUT /0/version`: the cluster version, in clusters that were older than 3.5.
     Version(String),
+    /// A member of version 3.5 with the v2 API checks its health (`QGET` without a path), or
+    /// publishes its clock (`SYNC`). Neither has an effect here.
+    Routine,
 }
 
 /// Decodes a v2 request. All others changed only the v2 store and are ignored.
@@ -21,6 +24,9 @@ pub enum LegacyRequest {
 /// A description of the ignored request.
 pub fn read(request: &RequestV2) -> Result<LegacyRequest, String> {
     let ignored = || format!("v2 request {} {:?}", request.method, request.path);
+    if matches!(request.method.as_str(), "QGET" | "SYNC") && request.path.is_empty() {
+        return Ok(LegacyRequest::Routine);
+    }
     if request.method != "PUT" {
         return Err(ignored());
     }

@@ -254,7 +254,7 @@ impl Replay<'_> {
             LegacyRequest::Attributes { id, name, client_urls } => {
                 Some(Event::Published { id, name, client_urls })
             }
-            LegacyRequest::Version(_) => None,
+            LegacyRequest::Version(_) | LegacyRequest::Routine => None,
         }
     }
 

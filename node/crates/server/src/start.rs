@@ -121,7 +121,7 @@ pub fn start(
         wal,
         snapshotter,
         recovered,
-        applier,
+        mut applier,
         committer,
         source,
         loaded_cache,
@@ -131,8 +131,7 @@ pub fn start(
     let was_removed = recovered.removed;
     let last_snapshot = recovered.snapshot_index;
     let applied_bytes = snapshots::applied_bytes(&recovered);
-    // The previous process may have ended before the snapshot that a downgrade needs.
-    let forced = applier.cluster().get().downgrade().enabled && recovered.applied > last_snapshot;
+    let needs_snapshot = applier.log_needs_snapshot(&recovered.entries);
 
     let shared = Shared::new(id, cluster_id, &config, &applier, &recovered, surroundings)?;
     let checker = reconfig_checker(&config.cluster, &config.raft, &shared);
@@ -149,18 +148,22 @@ pub fn start(
         snapshotter,
         platform::free_bytes,
     ));
-    let snapshots = Snapshots {
+    let mut snapshots = Snapshots {
         config: config.storage.clone(),
         writer: shared.snapshot_inbox.clone(),
         committer,
         received: received.clone(),
         hold: shared.log_hold.clone(),
+        raft_inbox: shared.raft_inbox.clone(),
         last: last_snapshot,
         applied_bytes,
         wanted: None,
-        forced,
+        forced: false,
         holds_segments: false,
     };
+    if needs_snapshot {
+        snapshots.force();
+    }
     let (applier_loop, no_space) = start_applier(
         &config.raft,
         &config.requests,

@@ -293,7 +293,7 @@ impl ApplierLoop {
     fn steps(&mut self) -> Result<(), String> {
         self.compaction.step(&mut self.applier)?;
         self.snapshots.step(&self.applier)?;
-        // A lower storage version shows that the older program can start, which needs the snapshot.
+        // The storage version shows that etcd of this version can start, which needs the snapshot.
         if !self.snapshots.is_waiting() {
             self.storage_version.step(&mut self.applier)?;
         }

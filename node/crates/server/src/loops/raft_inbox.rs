@@ -93,9 +93,9 @@ impl RaftInbox {
         self.change(|inputs| inputs.fetched.push(fetched));
     }
 
-    /// A snapshot contains all entries up to this index.
+    /// A peer that needs the entries up to this index can get a snapshot instead.
     pub fn compact_to(&self, index: u64) {
-        self.change(|inputs| inputs.compact_to = Some(index));
+        self.change(|inputs| inputs.compact_to = inputs.compact_to.max(Some(index)));
     }
 
     /// Transfers the leadership to this member.

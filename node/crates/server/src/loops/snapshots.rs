@@ -27,6 +27,7 @@ use crate::bootstrap;
 use crate::config;
 use crate::loops::committer::{CommitterThread, free_later};
 use crate::loops::log_hold::LogHold;
+use crate::loops::raft_inbox::RaftInbox;
 use crate::loops::received_databases::ReceivedDatabases;
 use crate::loops::snapshot_writer::{OwnSnapshot, SnapshotInbox};
 use crate::state::{CurrentState, State};
@@ -37,6 +38,10 @@ const PINNED_MAX: Duration = Duration::from_secs(30);
 
 /// A start holds all entries since the last snapshot, so these may take only this part of the memory.
 const MEMORY_DIVISOR: u64 = 8;
+
+/// As in etcd, a snapshot drops at least this entry. A new member then gets the present database,
+/// while a follower that lags still gets entries.
+const FIRST_INDEX: u64 = 1;
 
 /// The size of the entries that the database contains, but that a start still reads.
 pub(crate) fn applied_bytes(recovered: &raftnode::Recovered) -> u64 {
@@ -115,6 +120,7 @@ pub struct Snapshots {
     pub committer: CommitterThread,
     pub received: Arc<ReceivedDatabases>,
     pub(crate) hold: Arc<LogHold>,
+    pub(crate) raft_inbox: Arc<RaftInbox>,
     /// The index of the last own snapshot.
     pub last: u64,
     /// The size of the entries that were applied since an own snapshot began.
@@ -133,9 +139,11 @@ impl Snapshots {
         self.forced || self.wanted.is_some()
     }
 
-    /// Starts an own snapshot at the next step.
+    /// Starts an own snapshot at the next step, because the log has entries that etcd cannot apply.
+    /// A new member gets a snapshot in their place from now on, without waiting for the disk.
     pub fn force(&mut self) {
         self.forced = true;
+        self.raft_inbox.compact_to(FIRST_INDEX);
     }
 
     /// Starts an own snapshot when it is due, and finishes one when the database is committed.
@@ -178,10 +186,8 @@ impl Snapshots {
         self.last = database.applied().index;
         let keep_after = self.hold.needed_after().unwrap_or(u64::MAX).min(self.last);
         self.holds_segments = keep_after < self.last;
-        // As in etcd, at least the first entry is dropped, so that a new member gets a snapshot.
-        // After a downgrade it could not apply the entries before it.
-        let compact_to =
-            self.last.saturating_sub(self.config.snapshot_catchup_entries).min(keep_after).max(1);
+        let for_followers = self.last.saturating_sub(self.config.snapshot_catchup_entries);
+        let compact_to = for_followers.min(keep_after).max(FIRST_INDEX);
         let own = OwnSnapshot { snapshot, keep_after, compact_to };
         self.writer.change(|next| *next = Some(own));
         Ok(())

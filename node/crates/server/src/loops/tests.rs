@@ -261,7 +261,7 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
     ApplierLoop {
         applier: bootstrapped.applier,
         publisher: Publisher::new(
-            shared.inbox,
+            shared.inbox.clone(),
             shared.progress.clone(),
             shared.raft_clients,
             no_space,
@@ -287,6 +287,7 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
             writer: Arc::default(),
             committer,
             hold,
+            raft_inbox: shared.inbox,
             last: 0,
             applied_bytes: 0,
             wanted: None,
