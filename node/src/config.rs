@@ -208,6 +208,7 @@ fn rpc(given: &Given, requests: &Requests, extensive_metrics: bool) -> Result<rp
         extensive_metrics,
         has_usage: given.bool("usage"),
         requires_certificates: given.bool("client-cert-auth") || given.is_set("trusted-ca-file"),
+        shown_settings: rpc::ShownSettings::default(),
     })
 }
 

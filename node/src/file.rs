@@ -92,10 +92,10 @@ pub(crate) fn read(path: &str, warn: &mut Vec<String>) -> Result<Given> {
 
 fn parse(bytes: &[u8], warn: &mut Vec<String>) -> Result<Given> {
     let document = yaml::read(bytes, warn).context("the file is not a YAML or JSON mapping")?;
-    let mut entries = flatten("", document, warn)?;
+    let mut given = Given::default();
+    let mut entries = flatten("", document, &mut given.keys_ignored_by_etcd, warn)?;
     // Sections last: their values replace those of the same flags outside of them.
     entries.sort_by_key(|(key, _)| key.contains('.'));
-    let mut given = Given::default();
     given.is_from_file = true;
     let mut outside = BTreeSet::new();
     let mut unknown = Vec::new();
@@ -112,6 +112,7 @@ fn parse(bytes: &[u8], warn: &mut Vec<String>) -> Result<Given> {
                 continue;
             }
             outside.insert(flag.name);
+            given.keys_ignored_by_etcd.push(key.clone());
             warn.push(format!(
                 "key {key:?} in the configuration file is applied, but etcd would ignore it; its place is {place}"
             ));
@@ -135,7 +136,12 @@ fn parse(bytes: &[u8], warn: &mut Vec<String>) -> Result<Given> {
 }
 
 /// Returns the values of a mapping and of its sections. As in Go, keys are case-insensitive.
-fn flatten(above: &str, mapping: Mapping, warn: &mut Vec<String>) -> Result<Vec<(String, Value)>> {
+fn flatten(
+    above: &str,
+    mapping: Mapping,
+    ignored_by_etcd: &mut Vec<String>,
+    warn: &mut Vec<String>,
+) -> Result<Vec<(String, Value)>> {
     let path = |key: &str| format!("{above}{}", key.to_lowercase());
     let mut entries = Vec::new();
     for (key, value) in mapping.replaced {
@@ -145,11 +151,12 @@ fn flatten(above: &str, mapping: Mapping, warn: &mut Vec<String>) -> Result<Vec<
         ));
         // etcd forgets the whole section, which can open the port.
         if let Value::Mapping(section) = value {
-            let earlier = flatten(&format!("{key}."), section, warn)?.into_iter();
+            let earlier = flatten(&format!("{key}."), section, ignored_by_etcd, warn)?.into_iter();
             for (key, value) in earlier.filter(|(key, _)| ports::restricts(key)) {
                 warn.push(format!(
                     "key {key:?} of the earlier section applies unless the last one sets it"
                 ));
+                ignored_by_etcd.push(key.clone());
                 entries.push((key, value));
             }
         }
@@ -158,7 +165,9 @@ fn flatten(above: &str, mapping: Mapping, warn: &mut Vec<String>) -> Result<Vec<
         let key = path(&key);
         match value {
             value if keys_of(&key).next().is_none() => entries.push((key, value)),
-            Value::Mapping(section) => entries.extend(flatten(&format!("{key}."), section, warn)?),
+            Value::Mapping(section) => {
+                entries.extend(flatten(&format!("{key}."), section, ignored_by_etcd, warn)?)
+            }
             value => ensure!(
                 ports::is_off(&value),
                 "key {key:?}: expected a section, with indented lines such as `key: value` and without dashes"

@@ -176,7 +176,7 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "auto-defrag" Bool, "true", "Defragment the database while serving when much of it is free or it nears its quota. The quota then limits the part in use, not the file.";
     "index-cache-min-bytes" Int, "67108864", "From this size of the database on, keep a cache of the key index in the data directory, with which a start does not read all values (<0 turns it off).";
     "usage" Bool, "true", "Count requests by prefix and client, and report them and the space by prefix to `quorate top` and the console.";
-    "config-file" Text, "", "Path to the server configuration file; other flags and the environment are then ignored.";
+    "config-file" Text, "", "Path to the server configuration file; other flags and variables are then ignored, except those that only Quorate has.";
     "version" Bool, "false", "Print the version and exit.";
     "experimental-bootstrap-defrag-threshold-megabytes" Renamed, "", "";
     "experimental-compact-hash-check-time" Renamed, "", "";
@@ -260,6 +260,8 @@ pub(crate) struct Given {
     optional: BTreeMap<&'static str, String>,
     /// etcd omits some checks of flags for a file.
     pub is_from_file: bool,
+    /// The keys of the file that apply here, and that etcd ignores.
+    pub keys_ignored_by_etcd: Vec<String>,
 }
 
 /// An invalid command line or environment. The texts contain the flag, its value and what to do.

@@ -13,11 +13,11 @@ mod process_limits;
 mod review;
 mod run;
 mod security;
+mod sources;
 mod starting;
 mod urls;
 mod values;
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -76,7 +76,7 @@ fn command(result: anyhow::Result<()>, usage_code: u8) -> ExitCode {
 }
 
 fn member(arguments: &[String]) -> ExitCode {
-    let mut given = match flags::Given::from_arguments(arguments) {
+    let given = match flags::Given::from_arguments(arguments) {
         Ok(given) => given,
         Err(flags::Error::Help) => {
             out(&flags::help());
@@ -92,8 +92,8 @@ fn member(arguments: &[String]) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let mut warnings = Vec::new();
-    let config = match read(&mut given, &mut warnings) {
-        Ok(config) => config,
+    let (mut config, shown_settings) = match read(given, &mut warnings) {
+        Ok(read) => read,
         Err(error) => return usage(&format!("{error:#}")),
     };
     if let Err(error) = exit::prepare() {
@@ -107,6 +107,8 @@ fn member(arguments: &[String]) -> ExitCode {
         tracing::warn!("{warning}");
     }
     log_start(&config);
+    // Only now, so that the logged configuration does not depend on how it was spelled.
+    config.rpc.shown_settings = shown_settings;
     #[cfg(feature = "failpoints")]
     failpoint::start();
     match run::run(config) {
@@ -167,34 +169,14 @@ fn log_start(config: &config::Config) {
     );
 }
 
-/// Reads the flags and the environment, or a configuration file, which replaces both.
-fn read(given: &mut flags::Given, warnings: &mut Vec<String>) -> anyhow::Result<config::Config> {
-    let mut file = given.text("config-file").to_owned();
-    if file.is_empty() {
-        file = variable("ETCD_CONFIG_FILE")?;
-    }
-    if file.is_empty() {
-        // Sorted, so that a name in capitals, the only one that etcd reads, has precedence.
-        let mut environment = BTreeMap::new();
-        for (name, _) in std::env::vars_os() {
-            if let Some(name) = name.to_str().filter(|name| name.starts_with("ETCD_")) {
-                environment.insert(name.to_owned(), variable(name)?);
-            }
-        }
-        given.add_environment(environment.into_iter(), warnings)?;
-    } else {
-        *given = file::read(&file, warnings)?;
-        warnings.push(format!(
-            "loaded server configuration from {file}, other configuration command line flags and environment variables will be ignored if provided"
-        ));
-    }
-    given.build_with_former_names(warnings, config::build)
-}
-
-/// The value of a variable; empty if it is not set. To ignore an unreadable value could open a port.
-fn variable(name: &str) -> anyhow::Result<String> {
-    let value = std::env::var_os(name).unwrap_or_default().into_string();
-    value.map_err(|_| anyhow::anyhow!("environment variable {name} is not valid UTF-8"))
+/// Builds the configuration from all sources. Also returns the settings that the member shows.
+fn read(
+    given: flags::Given,
+    warnings: &mut Vec<String>,
+) -> anyhow::Result<(config::Config, rpc::ShownSettings)> {
+    let given = sources::combine(given, warnings)?;
+    let config = given.build_with_former_names(warnings, config::build)?;
+    Ok((config, review::shown_settings(&given)))
 }
 
 /// Reports an invalid configuration; nothing was changed yet. The exit code is that of Go's flag

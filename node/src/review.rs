@@ -1,4 +1,5 @@
-//! Reads the command line of an etcd member on another machine, for `quorate migrate check`.
+//! Settings for `quorate migrate check`: reads the command line of an etcd member on another
+//! machine, and selects what this member shows of its own.
 //!
 //! The parser and the validation are those of a start. The command line is data from the network and
 //! can contain passwords, so flags that name files, addresses or secrets are only parsed: no file
@@ -7,7 +8,7 @@
 use migration::{Flags, SETTINGS};
 
 use crate::config;
-use crate::flags::{self, Error, Flag, Given, Kind};
+use crate::flags::{self, Error, FLAGS, Flag, Given, Kind};
 
 /// What Quorate would do with these arguments.
 pub(crate) fn command_line(arguments: &[String]) -> Flags {
@@ -39,6 +40,25 @@ pub(crate) fn command_line(arguments: &[String]) -> Flags {
         review.settings.insert(name, value.to_owned());
     }
     review
+}
+
+/// The names of the given settings. Every client can read them, so they have a value only if that is
+/// a switch, a number or a time, and thus no secret, name or path.
+pub(crate) fn shown_settings(given: &Given) -> rpc::ShownSettings {
+    const PLAIN_TEXTS: [&str; 3] =
+        ["auto-compaction-mode", "auto-compaction-retention", "feature-gates"];
+    let shown = FLAGS.iter().filter(|flag| given.is_set(flag.name)).map(|flag| {
+        let is_plain = PLAIN_TEXTS.contains(&flag.name)
+            || matches!(
+                flag.value_kind(),
+                Kind::Bool | Kind::Int | Kind::Unsigned | Kind::Duration
+            );
+        (flag.name, is_plain.then(|| given.text(flag.name).to_owned()))
+    });
+    rpc::ShownSettings {
+        given: shown.collect(),
+        keys_ignored_by_etcd: given.keys_ignored_by_etcd.clone(),
+    }
 }
 
 /// Parses one flag after the other, so that an error does not hide the later ones.
@@ -141,8 +161,52 @@ mod tests {
     }
 
     #[test]
+    fn a_member_shows_no_value_that_can_be_a_secret() {
+        let words = [
+            "--auth-token=jwt,priv-key=/SECRET",
+            "--discovery-password=SECRET",
+            "--experimental-corrupt-check-time=1m",
+            "--initial-cluster-token=SECRET",
+            "--listen-peer-urls=http://SECRET:1",
+            "--max-txn-ops=9",
+        ];
+        let given = Given::from_arguments(&words.map(str::to_owned)).unwrap();
+        let shown = shown_settings(&given).given;
+        assert_eq!(shown.len(), words.len());
+        assert_eq!(shown.values().flatten().collect::<Vec<_>>(), ["1m", "9"]);
+    }
+
+    /// The crate `migration` cannot use the table of flags, so it has the former names too.
+    #[test]
+    fn each_former_name_is_translated_for_etcd_3_7_as_for_this_program() {
+        let version = migration::Target::parse("3.7").unwrap().series;
+        for flag in FLAGS.iter().filter(|flag| flag.is_former()) {
+            let value = match flag.value_kind() {
+                Kind::Duration => "1m",
+                _ => "1",
+            };
+            let mut given = Given::default();
+            given.set(flag, value.to_owned()).unwrap();
+            let settings = [(flag.name.to_owned(), Some(value.to_owned()))].into();
+            let for_etcd = migration::EtcdFlags::of(&settings, version);
+            assert_eq!(for_etcd.lost, [format!("--{}", flag.name)]);
+
+            let translated = Given::from_arguments(&for_etcd.needed).unwrap();
+            given.replace_former_names(&mut Vec::new()).unwrap();
+            for present in FLAGS.iter().filter(|flag| !flag.is_former()) {
+                assert_eq!(
+                    translated.text(present.name),
+                    given.text(present.name),
+                    "{}",
+                    flag.name
+                );
+            }
+        }
+    }
+
+    #[test]
     fn the_settings_of_the_rules_are_flags() {
-        for name in SETTINGS {
+        for name in SETTINGS.iter().chain(migration::QUORATE_FLAGS) {
             assert!(flags::find(name).is_some_and(|flag| !flag.is_former()), "{name}");
         }
     }

@@ -155,6 +155,14 @@ codes! {
     FlagWarning "flag_warning" Note BOTH;
     VariablesUnseen "variables_unseen" Note BOTH;
     RequestsCanDiverge "requests_can_diverge" Note BOTH;
+
+    EtcdVersionDiffers "etcd_version_differs" Blocker BOTH;
+    StorageVersionDiffers "storage_version_differs" Blocker BOTH;
+    FileOverQuota "file_over_quota" Blocker BOTH;
+    EtcdQuotaLow "etcd_quota_low" Blocker BOTH;
+    EtcdIgnoresKeys "etcd_ignores_keys" Warning BOTH;
+    EtcdLacksFlags "etcd_lacks_flags" Warning BOTH;
+    EtcdNeedsFlags "etcd_needs_flags" Warning BOTH;
 }
 
 /// One observation that matters for a move, and what to do about it.
@@ -213,6 +221,10 @@ impl Findings {
                 next_step,
             }),
         }
+    }
+
+    pub(crate) fn remove(&mut self, code: Code) {
+        self.found.retain(|finding| finding.code != code);
     }
 
     pub(crate) fn has(&self, code: Code) -> bool {

@@ -6,6 +6,8 @@
 //!             for each member)       and the next step)
 //! ```
 //!
+//! [`way_out`] has the other direction.
+//!
 //! There are two [methods](Method). A finding concerns one of them or both, and a method is possible
 //! if no [blocker](Severity::Blocker) concerns it. What could not be observed is a finding too.
 //!
@@ -18,6 +20,7 @@
 pub mod agreement;
 mod cluster;
 mod differences;
+mod etcd_flags;
 mod finding;
 mod observed;
 mod procedure;
@@ -25,16 +28,17 @@ mod rules;
 #[cfg(test)]
 mod tests;
 mod version;
+pub mod way_out;
 
 pub use cluster::{Cluster, Member};
+pub use etcd_flags::{EtcdFlags, QUORATE_FLAGS, SETTINGS, Settings};
 pub use finding::{Code, Finding, Method, Severity};
 pub use observed::{
     Access, Alarm, Disk, Endpoint, Failure, Flags, Listed, Login, NewCertificate, NewMember,
-    Observed, Peer, PeerReply, PeerVersion, Status, Token, V2,
+    Observed, OwnSettings, Peer, PeerReply, PeerVersion, Status, Token, V2,
 };
 pub use quorum::MemberId;
-pub use rules::SETTINGS;
-pub use version::Version;
+pub use version::{Target, Version};
 
 use finding::Findings;
 
@@ -85,29 +89,40 @@ pub fn assess(observed: &Observed, wanted: Option<Method>) -> Report {
     let mut findings = Findings::of(wanted);
     let cluster = match rules::identify(observed, &mut findings) {
         Some(cluster) if !cluster.members.iter().all(Member::runs_quorate) => cluster,
-        cluster => {
-            return Report {
-                verdict: cluster.as_ref().map_or(Verdict::Unknown, |_| Verdict::Moved),
-                cluster,
-                methods: Vec::new(),
-                findings: findings.sorted(),
-                procedure: Vec::new(),
-            };
-        }
+        cluster => return Report::without_rules(cluster, findings),
     };
     rules::apply(observed, &cluster, &mut findings);
-    let findings = findings.sorted();
-    let methods = wanted.map_or(vec![Method::InPlace, Method::Join], |method| vec![method]);
-    let methods: Vec<(Method, bool)> = methods
-        .into_iter()
-        .map(|method| (method, !findings.iter().any(|finding| finding.blocks(method))))
-        .collect();
-    let verdict = verdict(&cluster, &methods, &findings);
-    let procedure = match verdict {
-        Verdict::Ready(method) => procedure::steps(method, &cluster),
-        _ => Vec::new(),
-    };
-    Report { verdict, cluster: Some(cluster), methods, findings, procedure }
+    let mut report = Report::of(cluster, findings);
+    if let (Verdict::Ready(method), Some(cluster)) = (report.verdict, &report.cluster) {
+        report.procedure = procedure::steps_in(method, cluster);
+    }
+    report
+}
+
+impl Report {
+    /// For a cluster that has moved, or that could not be examined.
+    fn without_rules(cluster: Option<Cluster>, findings: Findings) -> Report {
+        Report {
+            verdict: cluster.as_ref().map_or(Verdict::Unknown, |_| Verdict::Moved),
+            cluster,
+            methods: Vec::new(),
+            findings: findings.sorted(),
+            procedure: Vec::new(),
+        }
+    }
+
+    /// The verdict of these findings, without a procedure.
+    fn of(cluster: Cluster, findings: Findings) -> Report {
+        let wanted = findings.wanted;
+        let findings = findings.sorted();
+        let methods = wanted.map_or(vec![Method::InPlace, Method::Join], |method| vec![method]);
+        let methods: Vec<(Method, bool)> = methods
+            .into_iter()
+            .map(|method| (method, !findings.iter().any(|finding| finding.blocks(method))))
+            .collect();
+        let verdict = verdict(&cluster, &methods, &findings);
+        Report { verdict, cluster: Some(cluster), methods, findings, procedure: Vec::new() }
+    }
 }
 
 fn verdict(cluster: &Cluster, methods: &[(Method, bool)], findings: &[Finding]) -> Verdict {

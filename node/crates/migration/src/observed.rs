@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use quorum::MemberId;
 
+use crate::etcd_flags::Settings;
+
 /// What one machine has found out about a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
@@ -82,6 +84,8 @@ pub struct Status {
     /// The version of etcd that the member reports.
     pub version: String,
     pub cluster_version: Option<String>,
+    /// Empty if the member reports none.
+    pub storage_version: String,
     pub is_quorate: bool,
     /// Neither its metrics nor its peer port name the program, so it may run Quorate nevertheless.
     pub is_program_unknown: bool,
@@ -102,6 +106,8 @@ pub struct Status {
     pub v2: V2,
     /// `None` if the member does not show its command line.
     pub flags: Option<Flags>,
+    /// `None` unless the member runs Quorate and shows its settings.
+    pub own_settings: Option<OwnSettings>,
     /// When the certificate of this endpoint expires, in seconds since 1970.
     pub not_after_s: Option<i64>,
 }
@@ -151,6 +157,14 @@ pub struct Flags {
     pub warnings: Vec<String>,
     /// Its values of [`SETTINGS`](crate::SETTINGS). That of `auth-token` is only the type.
     pub settings: BTreeMap<&'static str, String>,
+}
+
+/// What a Quorate member shows of its settings, whether they are flags, variables or keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OwnSettings {
+    pub given: Settings,
+    /// The keys of its configuration file that it applies, and that etcd ignores.
+    pub keys_ignored_by_etcd: Vec<String>,
 }
 
 /// A peer URL, as a new member on this machine would see it.

@@ -7,12 +7,12 @@ mod flags;
 mod members;
 mod network;
 mod versions;
-
-pub use flags::SETTINGS;
+pub(crate) mod way_out;
 
 use crate::cluster::Cluster;
 use crate::finding::{Code, Findings};
 use crate::observed::{Access, Failure, Observed};
+use crate::version::Target;
 
 /// Finds the cluster behind the given endpoints, or reports why there is none to assess.
 pub(crate) fn identify(observed: &Observed, findings: &mut Findings) -> Option<Cluster> {
@@ -75,8 +75,26 @@ pub(crate) fn apply(observed: &Observed, cluster: &Cluster, findings: &mut Findi
     versions::check(observed, cluster, findings);
     members::check(observed, cluster, findings);
     data::check(observed, cluster, findings);
-    entries::check(observed, cluster, findings);
+    entries::check(observed, cluster, None, findings);
     auth::check(observed, cluster, findings);
     network::check(observed, cluster, findings);
     flags::check(cluster, findings);
+}
+
+/// Applies the rules for a move to etcd. Those for health, auth and the network have no direction.
+pub(crate) fn apply_way_out(
+    observed: &Observed,
+    cluster: &Cluster,
+    target: Target,
+    findings: &mut Findings,
+) {
+    versions::check(observed, cluster, findings);
+    // Its next step is that of the other direction.
+    findings.remove(Code::PartlyMoved);
+    members::check(observed, cluster, findings);
+    data::room(observed, cluster, findings);
+    entries::check(observed, cluster, target.release, findings);
+    auth::check(observed, cluster, findings);
+    network::check(observed, cluster, findings);
+    way_out::check(cluster, target, findings);
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use super::*;
 
+mod way_out;
+
 const CLUSTER: u64 = 0xc1;
 const NOW_S: i64 = 1_800_000_000;
 const DAY_S: i64 = 24 * 3600;
@@ -142,7 +144,10 @@ fn jwt(rsa_bits: usize) -> Option<Token> {
 
 /// The possible methods or else the verdict, and each code with the IDs of its members.
 fn outcome(observed: &Observed, wanted: Option<Method>) -> String {
-    let report = assess(observed, wanted);
+    summary(&assess(observed, wanted))
+}
+
+fn summary(report: &Report) -> String {
     let possible = report.methods.iter().filter(|(_, is_possible)| *is_possible);
     let mut text = match (report.verdict, possible.count()) {
         (Verdict::Ready(_), 2) => "both:".to_owned(),
@@ -277,7 +282,7 @@ const CASES: &[Case] = &[
 
 #[test]
 fn each_observation_has_its_findings_and_each_code_a_case() {
-    let mut found = BTreeSet::new();
+    let mut found: BTreeSet<Code> = way_out::codes().collect();
     for (number, (change, expected)) in CASES.iter().enumerate() {
         let mut observed = healthy(3);
         change(&mut observed);
@@ -323,6 +328,18 @@ fn the_procedure_keeps_the_quorum_and_the_way_back() {
         let steps = report.procedure.join("\n");
         assert!(steps.contains(order) && steps.contains("--hold-cluster-version=3.6\n"), "{steps}");
     }
+}
+
+#[test]
+fn the_procedure_of_a_join_compares_before_the_clients_and_before_the_removal() {
+    let mut observed = healthy(1);
+    observed.flags(0).is_from_file = true;
+    let steps = assess(&observed, Some(Method::Join)).procedure;
+    for action in ["member promote", "member remove"] {
+        let step = steps.iter().find(|step| step.contains(action)).unwrap();
+        assert!(step.starts_with("repeat `quorate migrate verify`"), "{step}");
+    }
+    assert!(steps.concat().contains("in the configuration file"), "{steps:?}");
 }
 
 #[test]

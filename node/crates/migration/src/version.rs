@@ -10,6 +10,25 @@ pub struct Version {
     patch: u64,
 }
 
+/// The etcd to which a cluster moves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Target {
+    /// Without the patch version.
+    pub series: Version,
+    /// With it, if it is known.
+    pub release: Option<Version>,
+}
+
+impl Target {
+    /// Parses `3.5` or `3.5.35`. Returns `None` unless that etcd can run next to Quorate.
+    pub fn parse(text: &str) -> Option<Target> {
+        let release = Version::parse(text);
+        let series = release.or_else(|| Version::parse(&format!("{text}.0")))?.series();
+        let peers = Version::new(3, 5, 0)..=Version::new(3, 7, 0);
+        peers.contains(&series).then_some(Target { series, release })
+    }
+}
+
 impl Version {
     pub(crate) const fn new(major: u64, minor: u64, patch: u64) -> Version {
         Version { major, minor, patch }

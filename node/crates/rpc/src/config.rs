@@ -1,5 +1,6 @@
 //! The configuration of the client port and of its listeners.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Bytes of a message in addition to the largest raft request (etcd `grpcOverheadBytes`).
@@ -40,6 +41,16 @@ pub struct Config {
     pub has_usage: bool,
     /// Whether clients need a certificate, which the readers of the metrics may not have.
     pub requires_certificates: bool,
+    pub shown_settings: ShownSettings,
+}
+
+/// What `/debug/vars` shows of the member's settings, for `quorate migrate check`.
+#[derive(Debug, Clone, Default)]
+pub struct ShownSettings {
+    /// By the name of the flag, from any source; without a value that could be a secret.
+    pub given: BTreeMap<&'static str, Option<String>>,
+    /// The keys of the configuration file that apply here, and that etcd ignores.
+    pub keys_ignored_by_etcd: Vec<String>,
 }
 
 impl Config {

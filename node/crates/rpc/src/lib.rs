@@ -89,7 +89,7 @@ mod status;
 mod stream;
 mod unread;
 
-pub use config::{Config, ProcessLimits, Serves};
+pub use config::{Config, ProcessLimits, Serves, ShownSettings};
 pub use context::Context;
 pub use memory::response_bytes_max_of;
 pub use serve::serve;

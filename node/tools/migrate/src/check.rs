@@ -1,4 +1,5 @@
-//! `quorate migrate check`: whether and how a running etcd cluster can move to Quorate.
+//! `quorate migrate check`: whether and how a running etcd cluster can move to Quorate, or a
+//! cluster with Quorate members to etcd.
 //!
 //! ```text
 //!   access ─▶ clients ─┬▶ clients (from the lists) ─┬▶ Observed ─▶ migration::assess ─┬▶ text
@@ -25,14 +26,15 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use connect::{Defaults, Variables};
-use migration::{Method, Verdict};
+use migration::way_out::{self, WayOut};
+use migration::{Method, Observed, Report, Target, Verdict};
 
 use crate::Review;
 
 /// The timeouts without a flag or a variable.
 const DEFAULTS: Defaults = Defaults::with_timeout(Duration::from_secs(5));
 
-/// Checks whether and how a running etcd cluster can move to Quorate.
+/// Checks whether and how a running etcd cluster can move to Quorate, or back.
 ///
 /// The command changes nothing. Each finding has its next step.
 /// It also queries the members that the endpoints list. With auth, the user needs the role root.
@@ -48,6 +50,9 @@ pub(crate) struct Flags {
     /// [default: join if a flag of the new member is given, otherwise both]
     #[arg(long, value_name = "METHOD", value_parser = method)]
     method: Option<Method>,
+    /// Check the way back to this version of etcd, such as 3.7 or 3.5.35, and print its flags
+    #[arg(long, value_name = "VERSION", value_parser = to_etcd)]
+    to_etcd: Option<Target>,
     /// An existing directory on the file system that will have Quorate's data
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -67,6 +72,7 @@ pub(crate) struct Flags {
 pub(crate) fn run(flags: Flags, review: Review) -> Result<ExitCode> {
     let is_join = flags.new_member.is_given();
     let wanted = flags.method.or(is_join.then_some(Method::Join));
+    let to_etcd = flags.to_etcd;
     let as_json = flags.json;
     let summary_file = flags.summary_file.clone();
     let target = target(flags, review)?;
@@ -78,13 +84,16 @@ pub(crate) fn run(flags: Flags, review: Review) -> Result<ExitCode> {
     // Does not wait for a pending name resolution, which cannot be cancelled.
     runtime.shutdown_background();
     let observed = observed?;
-    let report = migration::assess(&observed, wanted);
+    let (report, way_out) = assess(&observed, wanted, to_etcd);
     if let Some(file) = summary_file {
         std::fs::write(&file, summary::render(&report, &observed))
             .with_context(|| format!("--summary-file: cannot write {}", file.display()))?;
     }
-    let output =
-        if as_json { json::render(&report, &observed) } else { text::render(&report, &observed) };
+    let output = match &way_out {
+        way_out if as_json => json::render(&report, way_out.as_ref(), &observed),
+        Some(way_out) if to_etcd.is_some() => text::render_way_out(way_out, &observed),
+        way_out => text::render(&report, way_out.as_ref(), &observed),
+    };
     crate::output::print(&output)?;
     Ok(ExitCode::from(match report.verdict {
         Verdict::Ready(_) | Verdict::Moved => 0,
@@ -92,6 +101,23 @@ pub(crate) fn run(flags: Flags, review: Review) -> Result<ExitCode> {
         Verdict::NotYet => 3,
         Verdict::SnapshotOnly => 4,
     }))
+}
+
+/// Returns the report that decides the exit code, and the way out if it was requested. A cluster that
+/// has moved gets that to the etcd of its version unasked.
+fn assess(
+    observed: &Observed,
+    wanted: Option<Method>,
+    to_etcd: Option<Target>,
+) -> (Report, Option<WayOut>) {
+    if let Some(target) = to_etcd {
+        let way_out = way_out::assess(observed, wanted, target);
+        return (way_out.report.clone(), Some(way_out));
+    }
+    let report = migration::assess(observed, wanted);
+    let moved = report.cluster.as_ref().filter(|_| report.verdict == Verdict::Moved);
+    let target = moved.and_then(|cluster| Target::parse(&cluster.version?.major_minor()));
+    (report, target.map(|target| way_out::assess(observed, wanted, target)))
 }
 
 /// Completes the flags with etcdctl's variables, and reads the files.
@@ -111,4 +137,8 @@ fn method(text: &str) -> Result<Method, &'static str> {
     let mut methods = [Method::InPlace, Method::Join].into_iter();
     let found = methods.find(|method| method.as_str() == text);
     found.ok_or("expected in-place or join")
+}
+
+fn to_etcd(text: &str) -> Result<Target, &'static str> {
+    Target::parse(text).ok_or("expected 3.5, 3.6 or 3.7, or a release of these")
 }

@@ -6,7 +6,7 @@ use crate::observed::{Disk, Observed, Status, V2};
 use crate::version::Version;
 
 /// etcd's default of `--quota-backend-bytes`.
-pub(super) const QUOTA_BYTES_DEFAULT: i64 = 2 << 30;
+pub(crate) const QUOTA_BYTES_DEFAULT: i64 = 2 << 30;
 /// From this part of its quota on, the size of a database is reported.
 const QUOTA_PERCENT: u64 = 80;
 /// The files of the log with the default settings.
@@ -17,6 +17,12 @@ const UNUSED_BYTES_MIN: u64 = 100_000_000;
 const WITHOUT_V2_MIN: Version = Version::new(3, 6, 0);
 
 pub(super) fn check(observed: &Observed, cluster: &Cluster, findings: &mut Findings) {
+    room(observed, cluster, findings);
+    v2(cluster, findings);
+}
+
+/// Compares the databases with their quota and with the disk.
+pub(super) fn room(observed: &Observed, cluster: &Cluster, findings: &mut Findings) {
     for status in cluster.statuses() {
         size(status, findings);
     }
@@ -26,10 +32,9 @@ pub(super) fn check(observed: &Observed, cluster: &Cluster, findings: &mut Findi
             Code::DiskUnchecked,
             None,
             "the free disk space was not checked",
-            "run the check with --data-dir on each machine that will run Quorate",
+            "run the check with --data-dir on each machine that will have the data",
         ),
     }
-    v2(cluster, findings);
 }
 
 fn size(status: &Status, findings: &mut Findings) {

@@ -6,8 +6,14 @@ use crate::finding::{Code, Findings};
 use crate::observed::{Access, Observed};
 use crate::version::Version;
 
-/// Runs after the rules for the versions and for the data, whose findings it uses.
-pub(super) fn check(observed: &Observed, cluster: &Cluster, findings: &mut Findings) {
+/// Runs after the rules for the versions and for the data, whose findings it uses. `future` is the
+/// release of members that do not run yet.
+pub(super) fn check(
+    observed: &Observed,
+    cluster: &Cluster,
+    future: Option<Version>,
+    findings: &mut Findings,
+) {
     if findings.has(Code::VersionTooOld) || findings.has(Code::VersionUnsupported) {
         return;
     }
@@ -18,6 +24,14 @@ pub(super) fn check(observed: &Observed, cluster: &Cluster, findings: &mut Findi
         let Some(version) = Version::parse(&status.version) else { continue };
         for (code, message, next_step) in of_release(version, state) {
             findings.add(code, Some(status.member), message, next_step);
+        }
+    }
+    if let Some(version) = future {
+        let next_step = format!("use etcd {} or newer", differences::advised(version));
+        // Another release does not help against those requests.
+        let found = of_release(version, state).into_iter();
+        for (code, message, _) in found.filter(|(code, ..)| *code != Code::RequestsCanDiverge) {
+            findings.add(code, None, message, &next_step);
         }
     }
     // Which releases have written the log, and whether the leader still has its start, cannot be

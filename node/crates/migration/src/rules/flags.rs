@@ -4,49 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::data::QUOTA_BYTES_DEFAULT;
 use crate::cluster::Cluster;
+use crate::etcd_flags::quoted;
 use crate::finding::{Code, Findings};
 use crate::observed::{Flags, Status};
 
-/// The flags that a new member needs too, since clients or peers notice them. Their values are
-/// printed, so none of them may contain a secret.
-pub const SETTINGS: &[&str] = &[
-    "auth-token",
-    "auth-token-ttl",
-    "auto-compaction-mode",
-    "auto-compaction-retention",
-    "auto-tls",
-    "bcrypt-cost",
-    "cipher-suites",
-    "client-cert-allowed-hostname",
-    "client-cert-auth",
-    "compact-hash-check-time",
-    "corrupt-check-time",
-    "cors",
-    "election-timeout",
-    "enable-grpc-gateway",
-    "feature-gates",
-    "grpc-keepalive-min-time",
-    "heartbeat-interval",
-    "host-whitelist",
-    "max-concurrent-streams",
-    "max-learners",
-    "max-request-bytes",
-    "max-txn-ops",
-    "peer-auto-tls",
-    "peer-cert-allowed-cn",
-    "peer-cert-allowed-hostname",
-    "peer-client-cert-auth",
-    "peer-skip-client-san-verification",
-    "quota-backend-bytes",
-    "snapshot-count",
-    "strict-reconfig-check",
-    "tls-max-version",
-    "tls-min-version",
-    "watch-progress-notify-interval",
-];
-
 /// The settings in which members must agree, or they decide differently.
-const EQUAL: &[&str] = &[
+pub(super) const EQUAL: &[&str] = &[
     "auth-token",
     "election-timeout",
     "heartbeat-interval",
@@ -82,7 +45,7 @@ pub(super) fn check(cluster: &Cluster, findings: &mut Findings) {
 }
 
 /// The command line, if it has the settings of the member.
-fn visible(status: &Status) -> Result<&Flags, &'static str> {
+pub(super) fn visible(status: &Status) -> Result<&Flags, &'static str> {
     match &status.flags {
         None => Err("/debug/vars does not show the command line"),
         Some(flags) if flags.is_from_file => Err("they are in a configuration file"),
@@ -144,7 +107,7 @@ fn to_copy(status: &Status, findings: &mut Findings) {
     }
 }
 
-fn differing(name: &str, values: &BTreeSet<String>, findings: &mut Findings) {
+pub(super) fn differing(name: &str, values: &BTreeSet<String>, findings: &mut Findings) {
     if values.len() > 1 {
         let values: Vec<&str> = values.iter().map(String::as_str).collect();
         findings.add(
@@ -153,15 +116,5 @@ fn differing(name: &str, values: &BTreeSet<String>, findings: &mut Findings) {
             format!("the members differ in --{name}: {}", values.join(", ")),
             "give all old and new members the same value",
         );
-    }
-}
-
-/// A value as one word of a shell, since users paste the flags.
-fn quoted(value: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.,:/=".contains(letter);
-    if value.chars().all(is_plain) {
-        value.to_owned()
-    } else {
-        format!("'{}'", value.replace('\'', r"'\''"))
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn check(observed: &Observed, cluster: &Cluster, findings: &mut Findi
         of_alarm(alarm, findings);
     }
     lists(observed, cluster, findings);
-    if !cluster.tolerates_a_restart() && cluster.old_statuses().next().is_some() {
+    if !cluster.tolerates_a_restart() {
         findings.add(
             Code::RestartCostsQuorum,
             None,

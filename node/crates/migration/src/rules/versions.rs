@@ -15,7 +15,7 @@ const TESTED_MIN: Version = Version::new(3, 5, 16);
 /// From this version on, etcd repairs the promotions and removals that its database has missed.
 const REPAIRING_MIN: Version = Version::new(3, 5, 26);
 /// The series that Quorate implements.
-const SERIES_MAX: Version = Version::new(3, 7, 0);
+pub(super) const SERIES_MAX: Version = Version::new(3, 7, 0);
 
 pub(super) fn check(observed: &Observed, cluster: &Cluster, findings: &mut Findings) {
     for status in cluster.statuses().filter(|status| status.lacks_metrics) {

@@ -28,10 +28,15 @@ pub(super) fn vars(context: &Context, method: &Method) -> Response<Bytes> {
     }
     let member = &context.member;
     let progress = &context.member.progress;
+    let settings = &context.config.shown_settings;
     let program = std::env::args_os().next().unwrap_or_default();
     let vars = serde_json::json!({
         "cmdline": [program.to_string_lossy()],
         "file_descriptor_limit": context.shared.connections.open_files(),
+        "quorate.settings": {
+            "given": settings.given,
+            "keys_ignored_by_etcd": settings.keys_ignored_by_etcd,
+        },
         "raft.status": {
             "id": format!("{:x}", member.id.0),
             "term": progress.term(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use client::Page;
 use explain::{Answer, Program, Unanswered};
-use migration::{Alarm, Endpoint, Failure, Listed, MemberId, Status, V2};
+use migration::{Alarm, Endpoint, Failure, Listed, MemberId, OwnSettings, Status, V2};
 use serde_json::Value;
 
 use crate::Review;
@@ -43,6 +43,7 @@ impl Clients {
                     .map(str::to_owned),
                 not_after_s: version.not_after_s,
                 flags: arguments(&variables.json).map(|words| (self.review)(&words)),
+                own_settings: own_settings(&variables.json),
                 v2: v2(&v2_root),
                 ..status(answer)
             }),
@@ -96,6 +97,7 @@ fn status(answer: Answer) -> Status {
         term: answer.term,
         applied: answer.applied,
         version: answer.version,
+        storage_version: answer.storage_version,
         is_quorate: answer.program == Program::Quorate,
         is_program_unknown: answer.program == Program::Unknown,
         lacks_metrics: answer.program == Program::Unknown,
@@ -115,6 +117,16 @@ fn status(answer: Answer) -> Status {
 fn arguments(variables: &Value) -> Option<Vec<String>> {
     let words = variables["cmdline"].as_array()?.iter().skip(1);
     words.map(|word| word.as_str().map(str::to_owned)).collect()
+}
+
+fn own_settings(variables: &Value) -> Option<OwnSettings> {
+    serde_json::from_value(variables["quorate.settings"]["given"].clone()).ok().map(|given| {
+        let keys = variables["quorate.settings"]["keys_ignored_by_etcd"].clone();
+        OwnSettings {
+            given,
+            keys_ignored_by_etcd: serde_json::from_value(keys).unwrap_or_default(),
+        }
+    })
 }
 
 fn v2(root: &Fetched) -> V2 {

@@ -1,13 +1,14 @@
 //! Formats the report as JSON. `docs/migrate-check.md` describes the format, which is stable: keys
 //! may be added.
 
+use migration::way_out::WayOut;
 use migration::{Access, Cluster, Finding, Member, Method, Observed, Report, Token, Verdict};
 use serde_json::{Value, json};
 
 /// Must be raised when a key is removed or changes its meaning.
 const VERSION: u32 = 1;
 
-pub(super) fn render(report: &Report, observed: &Observed) -> String {
+pub(super) fn render(report: &Report, way_out: Option<&WayOut>, observed: &Observed) -> String {
     let recommended = match report.verdict {
         Verdict::Ready(method) => Some(method.as_str()),
         _ => None,
@@ -24,8 +25,25 @@ pub(super) fn render(report: &Report, observed: &Observed) -> String {
         "auth": auth(&observed.access),
         "cluster": report.cluster.as_ref().map(cluster),
         "findings": report.findings.iter().map(finding).collect::<Value>(),
+        "to_etcd": way_out.map(to_etcd),
     });
     crate::output::json(&value)
+}
+
+fn to_etcd(way_out: &WayOut) -> Value {
+    let flags = way_out.flags.iter().map(|(member, flags)| {
+        json!({
+            "member": member.to_string(),
+            "needed": flags.needed,
+            "to_copy": flags.to_copy,
+            "lost": flags.lost,
+        })
+    });
+    json!({
+        "version": way_out.target.series.major_minor(),
+        "verdict": way_out.report.verdict.as_str(),
+        "flags": flags.collect::<Value>(),
+    })
 }
 
 fn auth(access: &Access) -> Value {

@@ -2,24 +2,53 @@
 
 use std::fmt::Write as _;
 
+use migration::way_out::WayOut;
 use migration::{Access, Cluster, Finding, Member, Method, Observed, Report, Token, Verdict};
 
 use crate::output::{cell, line};
 
-pub(super) fn render(report: &Report, observed: &Observed) -> String {
+/// The way in. `way_out` is that of a cluster that has moved.
+pub(super) fn render(report: &Report, way_out: Option<&WayOut>, observed: &Observed) -> String {
     let mut text = String::new();
     if let Some(cluster) = &report.cluster {
         summary(cluster, observed, &mut text);
     }
+    findings("findings", report, &mut text);
+    if let Some(way_out) = way_out {
+        let series = way_out.target.series.major_minor();
+        let state = way_out.report.verdict.as_str().replace('_', " ");
+        let head =
+            format!("the way back to etcd {series}: {state}; --to-etcd={series} prints its steps");
+        findings(&head, &way_out.report, &mut text);
+    }
+    verdict(report, "Quorate", &mut text);
+    let members = report.cluster.iter().flat_map(|cluster| &cluster.members);
+    let mut statuses = members.filter_map(|member| member.status.as_ref());
+    if report.verdict == Verdict::Moved && statuses.any(|status| status.holds_version) {
+        text.push_str("  to finish, restart each member without --hold-cluster-version\n");
+    }
+    text
+}
+
+pub(super) fn render_way_out(way_out: &WayOut, observed: &Observed) -> String {
+    let report = &way_out.report;
+    let mut text = String::new();
+    if let Some(cluster) = &report.cluster {
+        summary(cluster, observed, &mut text);
+    }
+    findings("findings", report, &mut text);
+    verdict(report, "etcd", &mut text);
+    text
+}
+
+fn findings(head: &str, report: &Report, text: &mut String) {
     if !report.findings.is_empty() {
-        text.push_str("findings\n");
+        let _ = writeln!(text, "{head}");
         for (number, found) in (1..).zip(&report.findings) {
-            finding(number, found, report, &mut text);
+            finding(number, found, report, text);
         }
         text.push('\n');
     }
-    verdict(report, &mut text);
-    text
 }
 
 fn summary(cluster: &Cluster, observed: &Observed, text: &mut String) {
@@ -93,20 +122,16 @@ fn finding(number: usize, finding: &Finding, report: &Report, text: &mut String)
     line(&indent, &format!("do: {}", finding.next_step), text);
 }
 
-fn verdict(report: &Report, text: &mut String) {
+/// `program` is that to which the cluster moves.
+fn verdict(report: &Report, program: &str, text: &mut String) {
     let meaning = match report.verdict {
-        Verdict::Ready(_) => "ready; the cluster can move to Quorate",
-        Verdict::Moved => "moved; all members run Quorate",
+        Verdict::Ready(_) => &format!("ready; the cluster can move to {program}"),
+        Verdict::Moved => &format!("moved; all members run {program}"),
         Verdict::NotYet => "not yet; resolve the blockers, and check again",
         Verdict::SnapshotOnly => "only from a snapshot, or after an upgrade of etcd",
         Verdict::Unknown => "unknown; the cluster could not be examined",
     };
     let _ = writeln!(text, "verdict: {meaning}");
-    let members = report.cluster.iter().flat_map(|cluster| &cluster.members);
-    let mut statuses = members.filter_map(|member| member.status.as_ref());
-    if report.verdict == Verdict::Moved && statuses.any(|status| status.holds_version) {
-        text.push_str("  to finish, restart each member without --hold-cluster-version\n");
-    }
     if !matches!(report.verdict, Verdict::Ready(_) | Verdict::NotYet) {
         return;
     }
