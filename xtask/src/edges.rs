@@ -179,6 +179,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "crd",
             "manifests",
             "metrics",
+            "migration",
             "planner",
             "quorum",
             "tls",

@@ -1,5 +1,6 @@
 //! The planner's input for a migration.
 
+mod hand_over;
 pub(crate) mod objects;
 mod obstacles;
 
@@ -37,6 +38,8 @@ pub(super) fn migration(
     let services = services(objects);
     let mut obstacles = obstacles(objects, responses, spec);
     obstacles.extend(services.iter().filter_map(|service| service.side.clone().err()));
+    let hand_over = hand_over::observe(&objects.cluster, responses);
+    obstacles.extend(hand_over.unfit.clone());
     let etcd = etcd_members(objects, spec);
     Ok(Some(Migration {
         to: if spec.from.is_some() { Side::Own } else { Side::Etcd },
@@ -53,6 +56,7 @@ pub(super) fn migration(
         probes: probes.collect(),
         check: check(objects, responses),
         obstacles,
+        hand_over,
         backup: backup(objects),
         services,
         compared: memory.compared(now_ms),

@@ -63,6 +63,10 @@ const CHECKS: &str = "InitialCorruptCheck=true,CompactHashCheck=true";
 
 const JWT_VOLUME: &str = "quorate-jwt";
 
+/// From one voter to three, both learners catch up first, so that there are two voters only for a
+/// moment.
+const MAX_LEARNERS: &str = "--max-learners=2";
+
 /// The flag whose value in `options.extraArgs` is appended to [`CHECKS`].
 const FEATURE_GATES: &str = "--feature-gates=";
 
@@ -419,9 +423,7 @@ fn arguments(
         format!("--initial-cluster-state={state}"),
         format!("--initial-cluster={members}"),
         "--strict-reconfig-check=true".to_owned(),
-        // From one voter to three, both learners catch up first, so that there are two voters only
-        // for a moment.
-        "--max-learners=2".to_owned(),
+        MAX_LEARNERS.to_owned(),
         feature_gates(&member.spec.template.options),
     ];
     if transport.has_tls() {
@@ -502,6 +504,15 @@ fn initial_cluster(name: &str, peer_url: &str, begin: &Begin) -> (&'static str, 
             ("existing", pairs.join(","))
         }
     }
+}
+
+/// The flags of the members that depend neither on their Pods nor on the operator's own checks.
+pub fn shared_arguments(spec: &Options) -> Vec<String> {
+    let extra = spec.extra_args.iter();
+    let gates: Vec<&str> = extra.filter_map(|flag| flag.0.strip_prefix(FEATURE_GATES)).collect();
+    let mut arguments = options(spec);
+    arguments.extend([MAX_LEARNERS.to_owned(), format!("{FEATURE_GATES}{}", gates.join(","))]);
+    arguments
 }
 
 /// Flags for the options that are set. An invalid value, which the API server's rules do not

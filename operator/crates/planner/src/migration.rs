@@ -31,6 +31,16 @@ pub struct Migration {
     pub stateful_set: Option<StatefulSet>,
     /// Digest of the membership whose voters have recently had equal hashes and member lists.
     pub compared: Option<String>,
+    pub hand_over: HandOver,
+}
+
+/// What the members of etcd need in a hand-over; empty in the other direction.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HandOver {
+    /// The end of the instruction to start one: its settings and its version.
+    pub settings: String,
+    /// Why one of them would stop the writes of all members, and what to do.
+    pub unfit: Option<String>,
 }
 
 /// Who runs a member.

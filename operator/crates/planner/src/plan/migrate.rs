@@ -87,6 +87,9 @@ impl<'a> Planner<'a> {
             self.waiting = notes;
         }
         self.all_voters_healthy()?;
+        if let Some(why) = &migration.hand_over.unfit {
+            return Break(self.blocked(why));
+        }
         self.no_alarm()?;
         if let Some(next) = self.join_new_side(migration)? {
             return Continue(next);

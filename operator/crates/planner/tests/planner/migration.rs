@@ -173,6 +173,7 @@ impl World {
             probes: probes.collect(),
             check: moving.check.clone(),
             obstacles: Vec::new(),
+            hand_over: planner::HandOver::default(),
             backup: moving.backup.clone(),
             services: vec![Service {
                 name: "etcd".to_owned(),

@@ -86,9 +86,10 @@ impl<'a> Planner<'a> {
             });
             let pairs = pairs.collect::<Vec<_>>().join(",");
             let name = self.facts.member_name(learner);
+            let settings = self.facts.moving().map_or("", |moving| &moving.hand_over.settings);
             return Break(self.approval(format!(
                 "start etcd on an empty data directory with --name={name} \
-                 --initial-cluster-state=existing --initial-cluster={pairs}"
+                 --initial-cluster-state=existing --initial-cluster={pairs}{settings}"
             )));
         }
         let health = self.healthy(learner);
