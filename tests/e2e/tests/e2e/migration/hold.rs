@@ -132,10 +132,13 @@ fn etcd_3_5_and_quorate_start_on_a_snapshot_of_a_held_cluster() {
 fn a_bad_value_is_an_error_from_each_source() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     std::fs::write(dir.path().join("etcd.yml"), "hold-cluster-version: 3.4").expect("a file");
+    std::fs::write(dir.path().join("other.yml"), "name: a").expect("a file");
     for (flag, variable, value) in [
         ("--hold-cluster-version=3.5.21", "", "3.5.21"),
         ("--name=a", "3.8", "3.8"),
         ("--config-file=etcd.yml", "", "3.4"),
+        // The variable also applies next to a file.
+        ("--config-file=other.yml", "3.9", "3.9"),
     ] {
         let output = Command::new(quorate())
             .arg(flag)

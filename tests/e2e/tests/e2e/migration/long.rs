@@ -1,5 +1,8 @@
 //! The suite `migration` of `make more`: each procedure from each version, with much data.
 
+mod walk;
+mod way_back;
+
 use super::agreement::{differences, traffic};
 use super::scenario::{self, Form, Procedure};
 use super::world::{Access, ETCD_3_5, ETCD_3_6, ETCD_3_7};
@@ -34,6 +37,11 @@ fn a_mirror_follows_large_values_with_tls() {
 #[test]
 fn a_mirror_follows_many_keys() {
     super::mirror::run(ETCD_3_7, Access::Open, 300_000, 1000);
+}
+
+#[test]
+fn walk() {
+    walk::run_seeds();
 }
 
 #[test]

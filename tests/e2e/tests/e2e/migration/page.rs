@@ -88,6 +88,7 @@ fn the_commands_of_the_readme_are_those_of_the_page() {
 fn each_block_of_the_page_is_a_step_of_a_test() {
     let tests = [
         include_str!("hold.rs"),
+        include_str!("long/walk.rs"),
         include_str!("mirror.rs"),
         include_str!("scenario.rs"),
         include_str!("world.rs"),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
@@ -34,6 +34,20 @@ pub(super) struct Source {
 pub(super) const ETCD_3_5: Source = Source { version: "3.5", tool: "etcd-3.5.35" };
 pub(super) const ETCD_3_6: Source = Source { version: "3.6", tool: "etcd-last-release" };
 pub(super) const ETCD_3_7: Source = Source { version: "3.7", tool: "etcd" };
+
+impl Source {
+    /// Returns `None` and reports the test as skipped if the program is missing.
+    pub(super) fn program(self) -> Option<PathBuf> {
+        let program = tool(self.tool);
+        if program.is_none() {
+            report_skipped_test(
+                "migration",
+                &format!("{} is missing; run `make tools`", self.tool),
+            );
+        }
+        program
+    }
+}
 
 /// How the cluster is protected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,6 +112,19 @@ impl World {
         };
         world.protect(access);
         Some(world)
+    }
+
+    /// Makes another program the `etcd` or the `quorate` of the members that start from now on.
+    pub(super) fn install(&self, name: &str, program: &Path) {
+        let link = self.dir.path().join(name);
+        let program = program.canonicalize().expect("the program exists");
+        std::fs::remove_file(&link).expect("the test's own link");
+        std::os::unix::fs::symlink(program, link).expect("a link");
+    }
+
+    /// Sets a variable for the members that start from now on.
+    pub(super) fn set_variable(&mut self, name: &str, value: &str) {
+        self.shell_env.push((name.to_owned(), value.into()));
     }
 
     fn protect(&mut self, access: Access) {
@@ -167,8 +194,10 @@ impl World {
 
     /// Starts a process with a step of the page, without waiting for it.
     pub(super) fn spawn(&mut self, index: usize, step: Step) {
+        let members = initial_cluster(&self.members);
         let needs_members = !step.script.contains("--initial-cluster=");
-        let initial = needs_members.then(|| initial_cluster(&self.members));
+        let step = step.with("--initial-cluster=$MEMBERS", &members);
+        let initial = needs_members.then_some(members);
         let member = &mut self.members[index];
         member.configure(initial.iter().chain(&self.flags));
         // The process is a shell with the page's command, which has the member's flags in a variable.
@@ -190,6 +219,42 @@ impl World {
         self.await_ready(index);
     }
 
+    /// Adds a learner on a new machine, starts it with a step of the page, and returns its index.
+    pub(super) fn add_learner(&mut self, step: &str) -> usize {
+        let leader = self.leader();
+        let new = self.machine();
+        let add = Step::named("add").on("node1", &self.members[leader]);
+        self.change(&add.on("node4", &self.members[new]), Some("Peer URLs already exists"));
+        // A joining etcd takes the members from any peer.
+        for index in 0..new {
+            self.await_members(index);
+        }
+        self.start(new, Step::named(step));
+        new
+    }
+
+    pub(super) fn promote(&mut self, index: usize) {
+        let id = self.id(index);
+        let leader = self.leader();
+        let promote = Step::named("promote").on("node1", &self.members[leader]);
+        self.change(&promote.with("NEW_ID", &id), Some("can only promote a learner member"));
+    }
+
+    /// Removes a member that does not lead, and returns its data directory.
+    pub(super) fn remove(&mut self, index: usize) -> PathBuf {
+        let id = self.id(index);
+        let leader = self.leader();
+        let remove = Step::named("remove").on("node1", &self.members[leader]);
+        // It ends by itself at any time from now on.
+        let mut removed = self.members.remove(index);
+        self.change(&remove.with("OLD_ID", &id), Some("member not found"));
+        for index in 0..self.members.len() {
+            self.await_members(index);
+        }
+        removed.kill();
+        removed.data_dir.clone()
+    }
+
     /// Moves the leadership to a voter.
     pub(super) fn lead(&mut self, index: usize) {
         let id = self.id(index);
@@ -202,6 +267,22 @@ impl World {
             }
             Ok(())
         });
+    }
+
+    /// Repeats the check of the way out until it passes, and changes the flags as it demands.
+    pub(super) fn take_flags_for_etcd(&mut self, version: &str) {
+        let step = Step::named("check-out").on("node1", &self.members[0]);
+        let step = step.with("--to-etcd=3.5", &format!("--to-etcd={version} --json"));
+        let report: Value = serde_json::from_str(&self.run(&step)).expect("JSON");
+        let words = |key: &str| -> Vec<String> {
+            serde_json::from_value(report["to_etcd"]["flags"][0][key].clone()).expect(key)
+        };
+        let name = |flag: &str| flag.split('=').next().unwrap_or_default().to_owned();
+        let needed = words("needed");
+        let mut replaced = words("lost");
+        replaced.extend(needed.iter().map(|flag| name(flag)));
+        self.flags.retain(|flag| !replaced.contains(&name(flag)));
+        self.flags.extend(needed);
     }
 
     // ---- observations ----
@@ -283,6 +364,14 @@ impl World {
             let found = lines.any(|line| line.contains(&names));
             found.then_some(()).ok_or(format!("no line has {names}"))
         });
+    }
+
+    /// Waits until `/health` of each member is true, which probes and load balancers ask.
+    pub(super) fn await_health(&mut self) {
+        for index in 0..self.members.len() {
+            let url = &self.members[index].client_url;
+            self.repeat(&format!("curl -sS --fail {url}/health"), None);
+        }
     }
 
     pub(super) fn await_ready(&mut self, index: usize) {
