@@ -62,9 +62,14 @@ fn judge(kinds: &[Kind], steps: usize) {
         _ => spec.flag("--election-timeout=2500"),
     };
     for seed in testplatform::seeds(0..1) {
-        let Some(cluster) = Cluster::start(&spec) else {
+        let Some(mut cluster) = Cluster::prepare(&spec) else {
             return report_skipped_test("model", "etcd or etcdctl is missing; run `make tools`");
         };
+        if kinds.len() > 1 {
+            // Below 3.7, Quorate encloses some transactions, which no response may show.
+            cluster.members[0].set_flag("hold-cluster-version", "3.6");
+        }
+        cluster.start_all();
         let mut session = Session {
             client: Client::connect(&cluster.members[0].endpoint()),
             model: Model::new(Deviations::of(kinds[0])),
