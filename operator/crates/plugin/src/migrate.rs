@@ -37,7 +37,7 @@ pub(crate) struct Flags {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Step {
-    /// Add the new members; the old ones keep a quorum of their own
+    /// Add the new members, also after a rollback; the old ones keep a quorum of their own
     Join,
     /// Remove the old members; this cannot be undone
     Replace,
@@ -45,7 +45,7 @@ enum Step {
     Finish,
     /// Take no further step
     Pause,
-    /// Continue after a pause or a rollback
+    /// Continue after a pause
     Resume,
     /// Route the clients back, and remove the new members
     Rollback,

@@ -31,14 +31,20 @@ pub(super) fn of(kubectl: &Kubectl, file: Option<&str>, source: &str, name: &str
             (spec, notes.unwrap_or_default())
         }
     };
-    for note in notes {
+    for note in notes.into_iter().chain(reset(&mut spec)) {
         eprintln!("Warning: {note}");
     }
-    // The old cluster may have been stopped because of the accident.
-    if let Some(fields) = spec.as_object_mut() {
-        fields.retain(|field, value| field != "paused" && (field != "replicas" || *value != 0));
-    }
     Ok(spec)
+}
+
+/// Removes what the old cluster was doing, whatever the name and the spec of the new one are.
+/// Returns a note if that was a migration.
+fn reset(spec: &mut Value) -> Option<String> {
+    let fields = spec.as_object_mut()?;
+    // The old cluster may have been stopped because of the accident.
+    fields.retain(|field, value| field != "paused" && (field != "replicas" || *value != 0));
+    fields.remove("migration")?;
+    Some("the restored cluster does not get spec.migration, so it joins no etcd and takes no Service".to_owned())
 }
 
 fn parse(text: &str) -> Option<Value> {
@@ -52,13 +58,15 @@ fn separate(spec: &mut Value, source: &str) -> Vec<String> {
     let authority =
         AUTHORITY.map(|field| ("tls", field, "the operator creates an authority of its own"));
     let port = ("service", "nodePort", "Kubernetes selects another port");
+    // Clients that read the member list would go to the original.
+    let addresses = ("options", "advertisedClientAddresses", "its members advertise their own");
     let remove = |(section, field, effect): (&str, &str, &str)| {
         spec.get_mut(section)?.as_object_mut()?.remove(field)?;
         Some(format!(
             "the copy does not get {section}.{field} of {source}, so {effect}; for other settings, use --filename"
         ))
     };
-    authority.into_iter().chain([port]).filter_map(remove).collect()
+    authority.into_iter().chain([port, addresses]).filter_map(remove).collect()
 }
 
 /// A note for each field by which a spec has the authority of the original.
@@ -79,9 +87,77 @@ fn shared_with(spec: &Value, original: &Value, source: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use kube::CustomResourceExt as _;
     use serde_json::json;
 
     use super::*;
+
+    /// The fields that a copy gets, by section. Add a field only if two clusters can have the same
+    /// value without sharing clients, members or trust; otherwise remove it from the copy.
+    const COPIED: [(&str, &str); 14] = [
+        ("", "deletionProtection replicas version"),
+        (
+            "auth",
+            "allowWithoutTLS enabled jwt roles rootPasswordSecretKey rootPasswordSecretName users",
+        ),
+        // The command replaces it.
+        ("bootstrap", "adopt restoreFrom"),
+        ("image", "digest pullPolicy pullSecrets repository tag"),
+        (
+            "membership",
+            "acceptOutage allowEvenReplicas domain maxReplacementsPerHour minHealthySeconds \
+            operationTimeout replaceFailedAfter",
+        ),
+        ("migration", ""),
+        ("networkPolicy", "clients enabled"),
+        (
+            "options",
+            "autoCompaction autoDefrag electionTimeout extraArgs heartbeatInterval logFormat \
+            logLevel maxRequestBytes maxTxnOps quotaBackendBytes snapshotCount watchProgressNotifyInterval",
+        ),
+        ("peerService", "annotations labels"),
+        ("podDisruptionBudget", "enabled withoutTolerance"),
+        (
+            "podTemplate",
+            "affinity annotations automountServiceAccountToken containerSecurityContext env \
+            initContainers labels nodeSelector priorityClassName resources securityContext \
+            serviceAccountName sidecars tolerations topologySpreadConstraints volumeMounts volumes",
+        ),
+        (
+            "service",
+            "annotations appProtocol externalTrafficPolicy ipFamilies ipFamilyPolicy labels \
+            loadBalancerClass loadBalancerSourceRanges type",
+        ),
+        ("storage", "annotations className expansion labels retention setOwner size type"),
+        ("tls", "allowPlaintext duration enabled extraNames"),
+    ];
+
+    #[test]
+    fn a_copy_gets_only_the_fields_of_the_spec_that_are_listed() {
+        let definition = json!(crd::QuorateCluster::crd());
+        let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+        let sections = schema["properties"]["spec"]["properties"].as_object().unwrap();
+        let mut spec: Value =
+            sections.iter().map(|(name, section)| (name, section["properties"].clone())).collect();
+        separate(&mut spec, "a");
+        assert!(reset(&mut spec).unwrap().contains("spec.migration"));
+
+        let mut copied = BTreeSet::new();
+        for (name, section) in spec.as_object().unwrap() {
+            match section.as_object() {
+                Some(fields) => copied.extend(fields.keys().map(|field| (&**name, &**field))),
+                None => copied.extend([("", &**name)]),
+            }
+        }
+        let listed = COPIED.into_iter().flat_map(|(section, fields)| {
+            fields.split_whitespace().map(move |field| (section, field))
+        });
+        let listed: BTreeSet<_> = listed.collect();
+        let undecided: Vec<_> = copied.symmetric_difference(&listed).collect();
+        assert!(undecided.is_empty(), "decide whether a copy gets {undecided:?}; see COPIED");
+    }
 
     #[test]
     fn a_copy_does_not_share_the_authority_or_the_port_of_its_original() {
