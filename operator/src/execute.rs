@@ -125,6 +125,11 @@ async fn attempt(
                 cache.memory.conflict(action, why, now_ms());
             });
         }
+        Ok(Done::Differs(why)) => {
+            tracing::error!(cluster = %scope.key, why, "the data of the members differs");
+            let generation = current.objects.cluster.metadata.generation;
+            scope.with_cache(|cache| cache.memory.differs(action, why, generation, now_ms()));
+        }
         // The next plan takes the failure into account: it continues with what does not depend
         // on this action, and retries it after a growing delay.
         Err(error) => {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use kube::ResourceExt as _;
-use planner::{Action, ClusterId, FailedAction};
+use planner::{Action, ClusterId, Compared, FailedAction, MemberId};
 
 use super::objects::ClusterObjects;
 use super::responses::{MemberResponses, cluster_id, etcd_key};
@@ -36,10 +36,19 @@ pub(crate) struct Memory {
     pub times: BTreeMap<String, Times>,
     /// actions that have failed and not succeeded since
     pub failed: Vec<FailedAction>,
-    /// the membership whose voters were last found equal, and when
-    compared: Option<(String, u64)>,
+    compared: Option<Comparison>,
     /// the last action, and how often it came in a row
     last: Option<(Action, u32)>,
+}
+
+/// The last comparison of the members of a migration.
+#[derive(Debug, Clone)]
+struct Comparison {
+    digest: String,
+    hashed: Vec<MemberId>,
+    at_ms: u64,
+    /// with the generation of the spec at that time
+    difference: Option<(String, Option<i64>)>,
 }
 
 impl Memory {
@@ -53,15 +62,36 @@ impl Memory {
         times >= REPEATS_MAX
     }
 
-    /// The digest of the membership whose voters were found equal a short time ago.
-    pub(crate) fn compared(&self, now_ms: u64) -> Option<String> {
-        let (digest, at_ms) = self.compared.as_ref()?;
-        (now_ms.saturating_sub(*at_ms) < COMPARED_KEPT_MS).then(|| digest.clone())
+    /// The last comparison. A difference counts until the spec changes, because data does not become
+    /// equal again, and each hash stalls etcd.
+    pub(crate) fn compared(&self, generation: Option<i64>, now_ms: u64) -> Option<Compared> {
+        let Comparison { digest, hashed, at_ms, difference } = self.compared.clone()?;
+        if difference.as_ref().is_some_and(|(_, found_in)| *found_in != generation) {
+            return None;
+        }
+        let is_recent = now_ms.saturating_sub(at_ms) < COMPARED_KEPT_MS;
+        Some(Compared { digest, hashed, is_recent, difference: difference.map(|(why, _)| why) })
+    }
+
+    /// A comparison has proved that members differ.
+    pub(crate) fn differs(
+        &mut self,
+        action: &Action,
+        why: String,
+        generation: Option<i64>,
+        now_ms: u64,
+    ) {
+        self.done(action, now_ms);
+        if let Some(comparison) = &mut self.compared {
+            comparison.difference = Some((why, generation));
+        }
     }
 
     pub(crate) fn done(&mut self, action: &Action, now_ms: u64) {
-        if let Action::CompareMembers { digest } = action {
-            self.compared = Some((digest.clone(), now_ms));
+        if let Action::CompareMembers { digest, hashed } = action {
+            let digest = digest.clone();
+            let hashed = hashed.clone();
+            self.compared = Some(Comparison { digest, hashed, at_ms: now_ms, difference: None });
             self.last = None;
         }
         if self.repeats(action) {
@@ -206,6 +236,19 @@ mod tests {
         // One good response ends the failure.
         assert_eq!(after(&[(10, Bad), (20, Good), (30, Silent)]).failed_ms(), Some(30));
         assert_eq!(after(&[(10, Good), (20, Good)]).good_ms, Some(10));
+    }
+
+    #[test]
+    fn a_difference_lasts_until_the_spec_changes() {
+        let compare = Action::CompareMembers { digest: "d".to_owned(), hashed: vec![MemberId(1)] };
+        let mut memory = Memory::default();
+        memory.done(&compare, 0);
+        let is_recent = |now_ms| memory.compared(Some(2), now_ms).unwrap().is_recent;
+        assert!(is_recent(1) && !is_recent(COMPARED_KEPT_MS));
+        memory.differs(&compare, "why".to_owned(), Some(2), 0);
+        let later = memory.compared(Some(2), 10 * COMPARED_KEPT_MS);
+        assert_eq!(later.unwrap().difference.unwrap(), "why");
+        assert_eq!(memory.compared(Some(3), 1), None);
     }
 
     #[test]

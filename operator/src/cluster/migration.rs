@@ -3,6 +3,7 @@
 pub(crate) mod hosts;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crd::{MemberIdText, MigrationStage, QuorateBackup};
@@ -19,16 +20,28 @@ pub(crate) type Found<T> = Result<T, String>;
 /// They are in no cache, and are read in each reconcile.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MigrationObjects {
-    /// those of `spec.migration.services`
-    pub services: Vec<(String, Found<Service>)>,
+    /// those of `spec.migration.services`; `Ok(None)`: it does not exist
+    pub services: Vec<(String, Found<Option<Service>>)>,
+    /// by the name of a Service, the Pods of its selector for etcd
+    pub endpoints: BTreeMap<String, Found<Vec<Endpoint>>>,
+    /// what the API server would refuse in a later step, or lacks for it
+    pub refusals: Vec<String>,
     /// the source's StatefulSet; `Ok(None)`: it does not exist
     pub stateful_set: Option<Found<Option<Scale>>>,
     /// the backup before the migration, while it is awaited; `Ok(None)`: it does not exist
     pub backup: Option<Found<Option<QuorateBackup>>>,
-    /// another `QuorateCluster` has the source's ID
-    pub has_rival: bool,
+    /// the obstacle if another `QuorateCluster` has the same source
+    pub rival: Option<String>,
     /// the operator's `--migration-host`
     pub allowed_hosts: Vec<String>,
+}
+
+/// A Pod as a Service would reach it.
+#[derive(Debug, Clone)]
+pub(crate) struct Endpoint {
+    pub pod: String,
+    pub address: SocketAddr,
+    pub is_ready: bool,
 }
 
 #[derive(Debug, Clone, Default)]

@@ -1,6 +1,7 @@
 //! The responses of the members of a cluster, and their URLs.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use crd::{QuorateCluster, QuorateMember};
@@ -26,6 +27,8 @@ pub(crate) struct MemberResponses {
     pub(crate) etcd_ids: Vec<u64>,
     /// the URLs at which these were polled
     pub(crate) etcd_urls: Vec<String>,
+    /// the cluster ID and the member ID at the endpoints of the Services of a migration
+    pub(crate) by_address: BTreeMap<SocketAddr, (u64, u64)>,
     /// linearizable
     pub member_list: Option<MemberList>,
     /// client URL of the leader, if it has responded

@@ -25,6 +25,8 @@ pub(crate) enum Done {
     Yes,
     /// the objects have changed since they were read; the API server's error
     Stale(String),
+    /// the members that were compared have different data; the proof
+    Differs(String),
 }
 
 /// The clients and settings that actions need.

@@ -122,7 +122,9 @@ pub(crate) async fn dispatch(
         Action::StartCheck => migration::start_check(act).await,
         Action::DeleteCheck => migration::delete_check(act).await,
         Action::StartBackup => migration::start_backup(act).await,
-        Action::CompareMembers { digest } => migration::compare_members(act, digest).await,
+        Action::CompareMembers { digest, hashed } => {
+            migration::compare_members(act, digest, hashed).await
+        }
         Action::RouteService { name, to } => migration::route_service(act, name, *to).await,
         Action::ScaleStatefulSet { name, from, to } => {
             migration::scale_down(act, name, *from, *to).await

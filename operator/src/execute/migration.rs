@@ -5,15 +5,14 @@ use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
 use kube::api::Patch;
 use manifests::migration::{backup, check_pod, restore_service, take_service};
-use planner::{Role, Side};
+use planner::{MemberId, Role, Side};
 use serde_json::json;
 
 use super::act::{Act, Done};
 use super::error::Error;
 use super::pods::{name_of, pod_settings};
-use crate::cluster::responses::member_id;
 use crate::kubernetes::requests::merging;
-use crate::member_client::compare::Voter;
+use crate::member_client::compare::Reached;
 use crate::observe::migration::objects::backup_name;
 
 pub(super) async fn start_check(act: &Act<'_>) -> Result<Done, Error> {
@@ -38,30 +37,35 @@ pub(super) async fn start_backup(act: &Act<'_>) -> Result<Done, Error> {
     act.create(&backup(cluster, &name, store)).await
 }
 
-/// Compares the voters at the lowest revision that they have reported.
-pub(super) async fn compare_members(act: &Act<'_>, digest: &str) -> Result<Done, Error> {
-    let members = act.observed.membership.iter().flat_map(|membership| &membership.members);
+pub(super) async fn compare_members(
+    act: &Act<'_>,
+    digest: &str,
+    hashed: &[MemberId],
+) -> Result<Done, Error> {
     let mut voters = Vec::new();
-    let mut revision = i64::MAX;
-    for member in members.filter(|member| member.role == Role::Voter) {
-        let mut responses = act.responses.by_member.values();
-        let response = responses.find(|response| member_id(response) == member.id.0);
-        let header = response.and_then(|response| response.status.header.as_ref());
-        revision = revision.min(header.map_or(0, |header| header.revision));
-        voters.push(Voter {
-            name: name_of(act, member),
-            id: member.id.0,
-            url: act.url_of(member.id)?,
-        });
+    let mut to_hash = Vec::new();
+    for member in act.observed.membership.iter().flat_map(|membership| &membership.members) {
+        let reached = || -> Result<Reached, Error> {
+            Ok(Reached { name: name_of(act, member), id: member.id, url: act.url_of(member.id)? })
+        };
+        if member.role == Role::Voter {
+            voters.push(reached()?);
+        }
+        if hashed.contains(&member.id) {
+            to_hash.push(reached()?);
+        }
     }
-    let compared = act.clients.members.compare(&voters, revision, digest).await;
-    compared.map(|()| Done::Yes).map_err(|why| Error::Member { act: act.action.to_string(), why })
+    let client = act.clients.members;
+    let failed = |why| Error::Member { act: act.action.to_string(), why };
+    client.compare_lists(&voters, digest).await.map_err(failed)?;
+    let difference = client.compare_data(&to_hash).await.map_err(failed)?;
+    Ok(difference.map_or(Done::Yes, Done::Differs))
 }
 
 pub(super) async fn route_service(act: &Act<'_>, name: &str, to: Side) -> Result<Done, Error> {
     let mut services = act.objects.migration.services.iter();
     let service = services.find_map(|(of, service)| service.as_ref().ok().filter(|_| of == name));
-    let patch = service.and_then(|service| match to {
+    let patch = service.and_then(Option::as_ref).and_then(|service| match to {
         Side::Own => Some(take_service(service, &act.objects.cluster)),
         Side::Etcd => restore_service(service),
     });

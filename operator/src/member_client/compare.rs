@@ -1,125 +1,242 @@
-//! Compares the data and the member lists of the voters, and checks that they reach all members.
+//! Compares the member lists of the voters and the data of members, and checks that the voters
+//! reach all members.
+
+use std::time::Duration;
 
 use api::etcdserverpb as pb;
+use bytes::Bytes;
+use migration::agreement::{self, Agreement, Count, Doubt, Hash, Position, Refusal};
+use quorum::MemberId;
+use tokio::time::Instant;
 
-use super::{CALL, Error, LONG_CALL, Members, answer, bounded, digest};
+use super::{ASK, CALL, Error, LONG_CALL, Members, answer, bounded, digest};
 
-/// A voter, and a client URL at which it has answered.
-pub(crate) struct Voter {
+/// The pause before a member that lags is asked again.
+const LAG_PAUSE: Duration = Duration::from_millis(100);
+
+/// The pauses of one comparison end after this time, and it fails.
+const LAG_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// A member, and a client URL at which it has answered.
+pub(crate) struct Reached {
     pub name: String,
-    pub id: u64,
+    pub id: MemberId,
     pub url: String,
 }
 
-struct Reported {
-    id: u64,
+struct Listed {
+    id: MemberId,
     digest: String,
-    hash: pb::HashKvResponse,
     /// The name and the peer URLs of a member that it cannot reach.
     unreached: Option<String>,
 }
 
+/// The requests of [`agreement::compare`].
+struct Requests<'a> {
+    client: &'a Members,
+    members: &'a [Reached],
+    paused: Duration,
+}
+
 impl Members {
-    /// `revision` must be one that all voters have applied.
-    ///
     /// # Errors
-    /// The first difference, or why a voter could not be compared.
-    pub(crate) async fn compare(
+    /// The first voter that has another list than that of `digest`, or does not reach a member.
+    pub(crate) async fn compare_lists(
         &self,
-        voters: &[Voter],
-        revision: i64,
+        voters: &[Reached],
         digest: &str,
     ) -> Result<(), String> {
-        // etcd applies no write while it hashes, so the voters take turns.
-        let mut reports = Vec::new();
         for voter in voters {
-            let report = self.logged_in(&voter.url, || self.report(&voter.url, revision));
-            let report = report.await;
-            reports.push((voter, report.map_err(|error| format!("{}: {error}", voter.name))?));
+            let listed = self.logged_in(&voter.url, || self.listed(&voter.url)).await;
+            let listed = listed.map_err(|error| format!("{}: {error}", voter.name))?;
+            check_list(voter, &listed, digest)?;
         }
-        difference(&reports, revision, digest).map_or(Ok(()), Err)
+        Ok(())
     }
 
-    async fn report(&self, url: &str, revision: i64) -> Result<Reported, Error> {
+    /// Returns the proof if two members have different data.
+    ///
+    /// # Errors
+    /// Why they could not be compared.
+    pub(crate) async fn compare_data(&self, members: &[Reached]) -> Result<Option<String>, String> {
+        if members.len() < 2 {
+            return Ok(None);
+        }
+        let ids: Vec<_> = members.iter().map(|member| member.id).collect();
+        let mut requests = Requests { client: self, members, paused: Duration::ZERO };
+        verdict(agreement::compare(&ids, &mut requests).await.agreement, members)
+    }
+
+    async fn listed(&self, url: &str) -> Result<Listed, Error> {
         let request = bounded(pb::MemberListRequest { linearizable: false }, CALL);
         let list = answer("member list", CALL, self.cluster(url)?.member_list(request)).await?;
-        let request = bounded(pb::HashKvRequest { revision }, LONG_CALL);
-        let hash = answer("hash", LONG_CALL, self.maintenance(url)?.hash_kv(request)).await?;
         let inactive = self.unreached_peers(url).await;
         let unreached = list.members.iter().find(|member| inactive.contains(&member.id));
-        Ok(Reported {
+        Ok(Listed {
             unreached: unreached
                 .map(|member| format!("{} at {}", member.name, member.peer_urls.join(", "))),
-            id: hash.header.as_ref().map_or(0, |header| header.member_id),
+            id: MemberId(list.header.as_ref().map_or(0, |header| header.member_id)),
             digest: digest(&list.members),
-            hash,
         })
+    }
+
+    /// The cluster ID and the member ID of the process at this URL. It may belong to another cluster,
+    /// so it gets no login.
+    pub(crate) async fn identify(&self, url: &str) -> Option<(u64, u64)> {
+        let mut client = self.maintenance(url).ok()?;
+        let status = client.status(bounded(pb::StatusRequest {}, ASK));
+        let status = answer("status", ASK, status).await;
+        let header = status.inspect_err(|_| self.forget(url)).ok()?.header?;
+        Some((header.cluster_id, header.member_id))
     }
 }
 
-fn difference(reports: &[(&Voter, Reported)], revision: i64, digest: &str) -> Option<String> {
-    let (first, expected) = reports.first()?;
-    reports.iter().find_map(|(voter, report)| {
-        let name = &voter.name;
-let first = &first.name;
-let hash = &report.hash;
-        if report.id != voter.id {
-            Some(format!(
-                "{} is not always {name}; add a URL of each member to spec.migration.from.endpoints",
-                voter.url
-            ))
-        } else if let Some(peer) = &report.unreached {
-            Some(format!(
-                "{name} does not reach {peer}; if that lasts, check its DNS, its route there, and \
-                 the NetworkPolicies of both sides"
-            ))
-        } else if report.digest != digest {
-            Some(format!(
-                "{name} has another member list than the leader; if that lasts, replace that member"
-            ))
-        } else if hash.compact_revision != expected.hash.compact_revision {
-            Some(format!("a compaction has run between the hashes of {first} and {name}"))
-        } else if hash.hash != expected.hash.hash {
-            Some(format!(
-                "at revision {revision}, {first} has the hash {} and {name} has {}; find the member \
-                 whose data differs with `etcdctl endpoint hashkv --cluster`, and remove it, or set \
-                 spec.migration.rollback",
-                expected.hash.hash, hash.hash
-            ))
-        } else {
-            None
+fn check_list(voter: &Reached, listed: &Listed, digest: &str) -> Result<(), String> {
+    let name = &voter.name;
+    if listed.id != voter.id {
+        Err(format!(
+            "{} is not always {name}; add a URL of each member to spec.migration.from.endpoints",
+            voter.url
+        ))
+    } else if let Some(peer) = &listed.unreached {
+        Err(format!(
+            "{name} does not reach {peer}; if that lasts, check its DNS, its route there, and the \
+             NetworkPolicies of both sides"
+        ))
+    } else if listed.digest != digest {
+        Err(format!(
+            "{name} has another member list than the leader; if that lasts, replace that member"
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+fn verdict(agreement: Agreement, members: &[Reached]) -> Result<Option<String>, String> {
+    let name = |id: MemberId| {
+        let member = members.iter().find(|member| member.id == id);
+        member.map_or_else(|| id.to_string(), |member| member.name.clone())
+    };
+    match agreement {
+        Agreement::Equal { .. } => Ok(None),
+        Agreement::Differ(difference) => Ok(Some(difference.message(name))),
+        Agreement::Unknown(doubts) => {
+            // A learner of an earlier release returns no hash, and is compared after its promotion.
+            let is_learner = |doubt: &Doubt| matches!(doubt, Doubt::Unanswered(why) if why.contains("not supported for learner"));
+            match doubts.iter().find(|(_, doubt)| !is_learner(doubt)) {
+                Some((id, doubt)) => Err(format!("{} {doubt}", name(*id))),
+                None => Ok(None),
+            }
         }
-    })
+    }
+}
+
+impl Requests<'_> {
+    fn url(&self, id: MemberId) -> &str {
+        let member = self.members.iter().find(|member| member.id == id);
+        member.map_or("", |member| &member.url)
+    }
+}
+
+impl agreement::Members for Requests<'_> {
+    async fn status(&mut self, member: MemberId) -> Result<Position, String> {
+        let client = self.client;
+        let url = self.url(member);
+        let call = || async {
+            let request = bounded(pb::StatusRequest {}, CALL);
+            answer("status", CALL, client.maintenance(url)?.status(request)).await
+        };
+        let status = client.logged_in(url, call).await.map_err(|error| error.to_string())?;
+        let header = status.header.unwrap_or_default();
+        Ok(Position {
+            member: MemberId(header.member_id),
+            revision: header.revision,
+            committed: status.raft_index,
+            applied: status.raft_applied_index,
+            version: status.version,
+        })
+    }
+
+    async fn hash(&mut self, member: MemberId, revision: i64) -> Result<Hash, Refusal> {
+        let client = self.client;
+        let url = self.url(member);
+        let call = || async {
+            let request = bounded(pb::HashKvRequest { revision }, LONG_CALL);
+            answer("hash", LONG_CALL, client.maintenance(url)?.hash_kv(request)).await
+        };
+        let hash = client.logged_in(url, call).await.map_err(|error| refusal(&error))?;
+        let header = hash.header.unwrap_or_default();
+        Ok(Hash {
+            member: MemberId(header.member_id),
+            current_revision: header.revision,
+            compact_revision: hash.compact_revision,
+            hash: hash.hash,
+        })
+    }
+
+    async fn count(&mut self, member: MemberId, revision: i64) -> Result<Count, Refusal> {
+        let client = self.client;
+        let url = self.url(member);
+        let call = || async {
+            let all_keys = pb::RangeRequest {
+                key: Bytes::from_static(b"\0"),
+                range_end: Bytes::from_static(b"\0"),
+                count_only: true,
+                serializable: true,
+                revision,
+                ..pb::RangeRequest::default()
+            };
+            answer("count", LONG_CALL, client.kv(url)?.range(bounded(all_keys, LONG_CALL))).await
+        };
+        let range = client.logged_in(url, call).await.map_err(|error| refusal(&error))?;
+        let member = MemberId(range.header.unwrap_or_default().member_id);
+        Ok(Count { member, keys: range.count })
+    }
+
+    async fn pause(&mut self) -> bool {
+        let began = Instant::now();
+        tokio::time::sleep(LAG_PAUSE).await;
+        self.paused += began.elapsed();
+        self.paused < LAG_WAIT_MAX
+    }
+}
+
+fn refusal(error: &Error) -> Refusal {
+    Refusal::of(error.to_string())
 }
 
 #[cfg(test)]
 mod tests {
+    use migration::agreement::{Difference, Evidence};
+
     use super::*;
 
+    fn member(id: u64) -> Reached {
+        Reached { name: format!("m{id}"), id: MemberId(id), url: String::new() }
+    }
+
     #[test]
-    fn another_hash_list_compaction_or_member_is_a_difference() {
-        let voter = |id| Voter { name: format!("m{id}"), id, url: String::new() };
-        let report = |id, digest: &str, compact_revision, hash| Reported {
-            id,
-            unreached: None,
-            digest: digest.to_owned(),
-            hash: pb::HashKvResponse { hash, compact_revision, ..pb::HashKvResponse::default() },
+    fn a_voter_with_another_list_or_id_or_an_unreached_peer_fails_the_comparison() {
+        let check = |id, digest: &str, unreached: Option<&str>| {
+            let unreached = unreached.map(str::to_owned);
+            let listed = Listed { id: MemberId(id), digest: digest.to_owned(), unreached };
+            check_list(&member(2), &listed, "d")
         };
-        let a = voter(1);
-        let b = voter(2);
-        let with = |second| difference(&[(&a, report(1, "d", 5, 7)), (&b, second)], 9, "d");
-        assert_eq!(with(report(2, "d", 5, 7)), None);
-        for (second, text) in [
-            (report(2, "d", 5, 8), "m1 has the hash 7 and m2 has 8"),
-            (report(2, "e", 5, 7), "m2 has another member list"),
-            (report(2, "d", 6, 8), "a compaction"),
-            (
-                Reported { unreached: Some("m3".into()), ..report(2, "d", 5, 7) },
-                "m2 does not reach m3",
-            ),
-            (report(1, "d", 5, 7), "is not always m2"),
-        ] {
-            assert!(with(second).unwrap().contains(text), "{text}");
-        }
+        assert_eq!(check(2, "d", None), Ok(()));
+        assert!(check(2, "e", None).unwrap_err().contains("m2 has another member list"));
+        assert!(check(2, "d", Some("m3")).unwrap_err().contains("m2 does not reach m3"));
+        assert!(check(1, "d", None).unwrap_err().contains("is not always m2"));
+    }
+
+    #[test]
+    fn only_a_proof_is_a_difference_and_only_a_learner_may_stay_unknown() {
+        let of = |agreement| verdict(agreement, &[member(1), member(2)]);
+        let unanswered =
+            |why: &str| Agreement::Unknown(vec![(MemberId(2), Doubt::Unanswered(why.to_owned()))]);
+        let evidence = Evidence::Revisions([9, 8]);
+        let difference = Difference { members: [MemberId(1), MemberId(2)], evidence };
+        assert!(of(Agreement::Differ(difference)).unwrap().unwrap().contains("m2 has 8"));
+        assert!(of(unanswered("hash: no answer")).unwrap_err().starts_with("m2 "));
+        assert_eq!(of(unanswered("hash: etcdserver: rpc not supported for learner")), Ok(None));
     }
 }

@@ -3,12 +3,13 @@
 mod hand_over;
 pub(crate) mod objects;
 mod obstacles;
+mod rival;
+mod services;
+mod trials;
 
 use crd::{BackupPhase, MigrationGoal, MigrationStage};
 use kube::ResourceExt as _;
-use planner::{
-    Backup, Check, EtcdMember, MemberId, Migration, Service, Side, Stage, StatefulSet, Until,
-};
+use planner::{Backup, Check, EtcdMember, MemberId, Migration, Side, Stage, StatefulSet, Until};
 
 use super::member_facts::probe;
 use super::{backup_pods, pod_warnings};
@@ -35,11 +36,10 @@ pub(super) fn migration(
         let times = memory.times.get(&key).copied().unwrap_or_default();
         (MemberId(*id), probe(responses.by_member.get(&key), times, None, now_ms))
     });
-    let services = services(objects);
     let mut obstacles = obstacles(objects, responses, spec);
-    obstacles.extend(services.iter().filter_map(|service| service.side.clone().err()));
     let hand_over = hand_over::observe(&objects.cluster, responses);
     obstacles.extend(hand_over.unfit.clone());
+    obstacles.extend(objects.migration.refusals.iter().cloned());
     let etcd = etcd_members(objects, spec);
     Ok(Some(Migration {
         to: if spec.from.is_some() { Side::Own } else { Side::Etcd },
@@ -58,8 +58,8 @@ pub(super) fn migration(
         obstacles,
         hand_over,
         backup: backup(objects),
-        services,
-        compared: memory.compared(now_ms),
+        services: services::services(objects, responses),
+        compared: memory.compared(cluster.metadata.generation, now_ms),
     }))
 }
 
@@ -115,8 +115,8 @@ fn obstacles(
     responses: &MemberResponses,
     spec: &crd::Migration,
 ) -> Vec<String> {
-    if objects.migration.has_rival {
-        return vec![obstacles::RIVAL.to_owned()];
+    if let Some(rival) = &objects.migration.rival {
+        return vec![rival.clone()];
     }
     match (objects.check_report(), &responses.member_list) {
         _ if spec.to.is_some() => obstacles::of_destination(objects, spec),
@@ -133,26 +133,6 @@ fn obstacles(
         }
         _ => Vec::new(),
     }
-}
-
-fn services(objects: &ClusterObjects) -> Vec<Service> {
-    let services = objects.migration.services.iter().map(|(name, service)| {
-        let selects = |service| manifests::migration::selects_members(service, &objects.cluster);
-        let is_taken = service.as_ref().map_err(Clone::clone).and_then(selects);
-        let is_taken = match service {
-            Ok(service) if is_taken == Ok(false) => {
-                obstacles::of_service(objects, service).map(|()| false)
-            }
-            _ => is_taken,
-        };
-        let is_torn = |service| manifests::migration::is_torn(service, &objects.cluster);
-        Service {
-            is_torn: is_taken.is_ok() && service.as_ref().is_ok_and(is_torn),
-            name: name.clone(),
-            side: is_taken.map(|is_taken| if is_taken { Side::Own } else { Side::Etcd }),
-        }
-    });
-    services.collect()
 }
 
 fn check(objects: &ClusterObjects, responses: &MemberResponses) -> Check {

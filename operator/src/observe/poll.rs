@@ -39,7 +39,9 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
         futures::future::join_all(asked).await
     };
     let of_etcd = etcd.urls.iter().map(|url| (url.clone(), url.clone()));
-    let (own, of_etcd) = futures::join!(ask(urls.clone()), ask(of_etcd.collect()));
+    let endpoints = etcd::identify_endpoints(scope, objects, &etcd.urls);
+    let (own, of_etcd, by_address) =
+        futures::join!(ask(urls.clone()), ask(of_etcd.collect()), endpoints);
     let mut by_member = BTreeMap::new();
     let mut denied = Vec::new();
     for (name, response) in own {
@@ -117,6 +119,7 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
         denied,
         etcd_ids: etcd.ids,
         etcd_urls: etcd.urls,
+        by_address,
         member_list,
         leader_url,
         committed,

@@ -38,9 +38,12 @@ pub(super) fn migration_status(
     new.etcd_members = progress.etcd.iter().map(etcd_member).collect();
     new.lag = progress.lag.map(|lag| if lag < LAG_MIN { 0 } else { stored(lag) });
     new.steps = progress.steps.iter().cloned().map(bounded).collect();
+    if progress.phase == MigrationPhase::RolledBack && objects.cluster.migration_source().is_none()
+    {
+        new.steps.extend(new.held_version.as_deref().and_then(end_of_hold));
+    }
     new.backup_name = backup_name(&objects.cluster);
-    let obstacles = current.observed.migration.iter().flat_map(|migration| &migration.obstacles);
-    let obstacles = obstacles.map(|obstacle| format!("blocker: {obstacle}"));
+    let obstacles = progress.obstacles.iter().map(|obstacle| format!("blocker: {obstacle}"));
     let findings = objects.check_report().map(|report| report.findings);
     if objects.awaits_source() || objects.cluster.migration_source().is_none() {
         let findings = findings.into_iter().flatten();
@@ -53,6 +56,16 @@ pub(super) fn migration_status(
     let refused = refused.map(|refused| refused.message.clone());
     new.waiting_for = refused.or_else(|| denied(current)).or(reason).map(bounded);
     Some(new)
+}
+
+/// The last step after the rollback of a hand-over, if it closes a way back.
+fn end_of_hold(held_version: &str) -> Option<String> {
+    matches!(held_version, "3.5" | "3.6").then(|| {
+        format!(
+            "keep spec.migration while you need the way back to etcd {held_version}; removing it \
+             raises the cluster version"
+        )
+    })
 }
 
 /// A learner issues no tokens, so this shows whether it accepts those of the source.
@@ -130,4 +143,32 @@ pub(crate) fn record(
     }
     migration.record = Some(MigrationRecord { to_etcd, stage, generation, members });
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::fixtures::Fixture;
+
+    #[test]
+    fn the_rollback_of_a_hand_over_warns_of_the_end_of_the_hold() {
+        let steps = |held_version: &str| {
+            let mut fixture = Fixture::settled();
+            let cluster = Arc::make_mut(&mut fixture.objects.cluster);
+            let to = json!({"members": [{"name": "e", "peerURL": "http://e:2380"}]});
+            cluster.spec.migration =
+                serde_json::from_value(json!({"to": to, "rollback": true})).unwrap();
+            let record = json!({"toEtcd": true, "stage": "RolledBack"});
+            let status = json!({"heldVersion": held_version, "record": record});
+            cluster.status.as_mut().unwrap().migration = serde_json::from_value(status).unwrap();
+            let current = fixture.plan(fixture.responses(), 1000);
+            migration_status(&current, None).unwrap().steps
+        };
+        assert!(steps("3.5")[0].contains("the way back to etcd 3.5"));
+        assert_eq!(steps("3.7"), [""; 0]);
+    }
 }

@@ -2,6 +2,7 @@
 //! source's Services.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use crd::{QuorateBackup, QuorateBackupSpec, QuorateCluster, Store, Transport};
 use k8s_openapi::api::core::v1::{Container, Pod, Service, ServicePort};
@@ -10,7 +11,9 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::backup::{login, secret_variable};
-use crate::names::{CLIENT_PORT, TLS_PATH, member_labels, operator_secret_name, voters};
+use crate::names::{
+    CLIENT_PORT, CLUSTER_LABEL, TLS_PATH, member_labels, operator_secret_name, voters,
+};
 use crate::owner::owned_by_cluster;
 use crate::pod::{read_only, secret_volume};
 use crate::{Begin, Settings, member_object, template};
@@ -129,11 +132,16 @@ pub fn backup(cluster: &QuorateCluster, name: &str, store: &Store) -> QuorateBac
     QuorateBackup::new(name, spec)
 }
 
-/// Whether the Service selects the voters of the cluster.
+/// Whether the Service selects the voters of the cluster. `peer_urls` are those of members of etcd
+/// that the cluster has not recorded yet.
 ///
 /// # Errors
 /// The reason why its selector cannot be changed to the other side.
-pub fn selects_members(service: &Service, cluster: &QuorateCluster) -> Result<bool, String> {
+pub fn selects_members(
+    service: &Service,
+    cluster: &QuorateCluster,
+    peer_urls: &[&str],
+) -> Result<bool, String> {
     let name = service.name_any();
     let selector = selector(service);
     let is_taken = has_voters(service, cluster);
@@ -144,11 +152,18 @@ pub fn selects_members(service: &Service, cluster: &QuorateCluster) -> Result<bo
         let host = crd::url_host(url);
         host.split('.').next() == Some(&name) || is_headless && names_it(url)
     };
+    let other = selector.get(CLUSTER_LABEL).filter(|other| **other != cluster.name_any());
+    if let Some(other) = other {
+        return Err(format!(
+            "the Service {name} selects the members of the QuorateCluster {other}, and the operator \
+             takes no Service from another one; remove it from spec.migration.services"
+        ));
+    }
     let problem = if selector.is_empty() {
         "it has no selector; point it to the new members yourself"
     } else if is_taken && former_spec(service).is_none() {
         "its selector from before the migration is unknown; change it yourself"
-    } else if cluster.etcd_peer_urls().iter().any(is_used_by_peers) {
+    } else if cluster.etcd_peer_urls().iter().chain(peer_urls).any(is_used_by_peers) {
         "the members of etcd reach each other through it; give its clients another Service"
     } else if !ports(service).iter().any(is_for_clients) {
         "none of its ports is 2379 or has client in its name; rename the port for clients"
@@ -160,7 +175,8 @@ pub fn selects_members(service: &Service, cluster: &QuorateCluster) -> Result<bo
     ))
 }
 
-fn has_voters(service: &Service, cluster: &QuorateCluster) -> bool {
+/// Whether the selector has the labels of the cluster's voters, perhaps next to others.
+pub fn has_voters(service: &Service, cluster: &QuorateCluster) -> bool {
     let selector = selector(service);
     let voters = voters(&cluster.name_any());
     voters.iter().all(|(key, value)| selector.get(key) == Some(value))
@@ -176,6 +192,32 @@ pub fn former_selector(service: &Service) -> BTreeMap<String, String> {
     let former = former_spec(service).map(|mut spec| spec["selector"].take());
     let former = former.and_then(|json| serde_json::from_value(json).ok());
     former.unwrap_or_else(|| selector(service))
+}
+
+/// [`former_selector`] as a label selector of a request.
+pub fn former_selector_text(service: &Service) -> String {
+    let terms = former_selector(service).into_iter().map(|(key, value)| format!("{key}={value}"));
+    terms.collect::<Vec<_>>().join(",")
+}
+
+/// The address at which the Service would reach this Pod for its clients, with its ports from before
+/// the migration. `None`: the Pod has no address, or no port with the name of the target port.
+pub fn former_address(service: &Service, pod: &Pod) -> Option<SocketAddr> {
+    let former = former_spec(service).map(|mut spec| spec["ports"].take());
+    let former = former.and_then(|json| serde_json::from_value(json).ok());
+    let ports: Vec<ServicePort> = former.unwrap_or_else(|| ports(service).to_vec());
+    let port = ports.into_iter().find(is_for_clients)?;
+    let number = match &port.target_port {
+        None => port.port,
+        Some(IntOrString::Int(number)) => *number,
+        Some(IntOrString::String(name)) => {
+            let containers = pod.spec.as_ref()?.containers.iter();
+            let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
+            ports.find(|port| port.name.as_ref() == Some(name))?.container_port
+        }
+    };
+    let address = pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()?;
+    Some(SocketAddr::new(address, u16::try_from(number).ok()?))
 }
 
 /// The merge patch after which the Service selects the voters of the cluster.
@@ -255,7 +297,8 @@ mod tests {
         let spec = json!({"selector": {"app": "etcd"}, "ports": [{"port": 2379}]});
         let mut headless = spec.clone();
         headless["clusterIP"] = json!("None");
-        let selects = |spec: &Value, url| selects_members(&service(spec.clone()), &cluster(url));
+        let selects =
+            |spec: &Value, url| selects_members(&service(spec.clone()), &cluster(url), &[]);
         assert_eq!(selects(&spec, "http://etcd-0.etcd-headless.n.svc:2380"), Ok(false));
         // The second label is a namespace here.
         assert_eq!(selects(&spec, "http://peer-0.etcd.svc:2380"), Ok(false));
@@ -269,6 +312,35 @@ mod tests {
     }
 
     #[test]
+    fn a_service_of_another_cluster_is_not_taken() {
+        let production = service(json!({"selector": voters("store"), "ports": [{"port": 2379}]}));
+        let refused = selects_members(&production, &cluster("http://a:1"), &[]);
+        assert!(refused.unwrap_err().contains("the QuorateCluster store"));
+    }
+
+    #[test]
+    fn a_pod_is_reached_at_the_target_port_from_before_the_migration() {
+        let container = json!({"name": "a", "ports": [{"name": "grpc", "containerPort": 4001}]});
+        let pod = json!({"spec": {"containers": [container]}, "status": {"podIP": "fd00::1"}});
+        let pod: Pod = serde_json::from_value(pod).unwrap();
+        let address = |target: Value| {
+            let ports = json!([{"port": 2380}, {"port": 2379, "targetPort": target}]);
+            let old = service(json!({"selector": {"app": "etcd"}, "ports": ports}));
+            let patch = take_service(&old, &cluster("http://a:1"));
+            let mut taken =
+                service(json!({"selector": voters("q"), "ports": patch["spec"]["ports"]}));
+            taken.metadata = serde_json::from_value(patch["metadata"].clone()).unwrap();
+            assert_eq!(former_selector_text(&taken), "app=etcd");
+            assert_eq!(former_address(&taken, &pod), former_address(&old, &pod));
+            former_address(&taken, &pod).map(|address| address.to_string())
+        };
+        assert_eq!(address(json!("grpc")).unwrap(), "[fd00::1]:4001");
+        assert_eq!(address(json!(7)).unwrap(), "[fd00::1]:7");
+        assert_eq!(address(Value::Null).unwrap(), "[fd00::1]:2379");
+        assert_eq!(address(json!("other")), None);
+    }
+
+    #[test]
     fn a_patch_replaces_the_selector_and_only_the_port_for_clients() {
         let ports = json!([{"name": "grpc", "port": 80, "targetPort": 2379}, {"name": "peer", "port": 2380}]);
         let old = service(json!({"selector": {"app": "etcd"}, "ports": ports}));
@@ -279,7 +351,7 @@ mod tests {
 
         let mut taken = service(json!({"selector": voters("q"), "ports": patch["spec"]["ports"]}));
         taken.metadata = serde_json::from_value(patch["metadata"].clone()).unwrap();
-        assert_eq!(selects_members(&taken, &cluster("http://a:1")), Ok(true));
+        assert_eq!(selects_members(&taken, &cluster("http://a:1"), &[]), Ok(true));
         let back = restore_service(&taken).unwrap();
         let selector = back["spec"]["selector"].as_object().unwrap();
         let kept: Vec<_> = selector.iter().filter(|(_, value)| !value.is_null()).collect();

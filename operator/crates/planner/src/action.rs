@@ -154,10 +154,11 @@ pub enum Action {
     DeleteCheck,
     /// Create the `QuorateBackup` that precedes a migration.
     StartBackup,
-    /// Request the hash of the keys and the member list from each voter. It fails if they differ.
+    /// Request the member list from each voter, and the hash of the keys from some members.
     CompareMembers {
         /// Digest of the membership that each list must have.
         digest: String,
+        hashed: Vec<MemberId>,
     },
     /// Let a Service of the migration select the members of one side.
     RouteService {
@@ -638,8 +639,13 @@ impl Display for Action {
             Action::StartCheck => f.write_str("create the pod that checks the source"),
             Action::DeleteCheck => f.write_str("delete the pod that checks the source"),
             Action::StartBackup => f.write_str("create the backup before the migration"),
-            Action::CompareMembers { .. } => {
-                f.write_str("compare the hashes and member lists of the voters")
+            Action::CompareMembers { hashed, .. } => {
+                f.write_str("compare the member lists of the voters")?;
+                for (at, id) in hashed.iter().enumerate() {
+                    let separator = if at == 0 { ", and the hashes of" } else { "," };
+                    write!(f, "{separator} {id}")?;
+                }
+                Ok(())
             }
             Action::RouteService { name, to } => match to {
                 Side::Own => write!(f, "route the Service {name} to the members of the operator"),

@@ -3,8 +3,10 @@
 
 mod data;
 mod health;
+mod obstacles;
 mod replacement;
 mod revisions;
+mod routes;
 mod sides;
 mod volumes;
 
@@ -20,6 +22,7 @@ use crate::{
 
 pub(crate) use replacement::Replacement;
 pub(crate) use revisions::Trial;
+pub(crate) use routes::Route;
 
 /// A kubelet mounts a volume and sets up a network within seconds, and a provider attaches a volume
 /// within a minute. Anything longer is a failure.

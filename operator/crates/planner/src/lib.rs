@@ -73,7 +73,8 @@ pub use action::{Action, Operation, OperationKind, Outcome, Replace, Why};
 pub use check::{Violation, check};
 pub use conditions::{Condition, ConditionKind, Truth};
 pub use migration::{
-    Backup, Check, EtcdMember, HandOver, Migration, Service, Side, Stage, StatefulSet, Until,
+    Backup, Check, Compared, EtcdMember, HandOver, Migration, SelectedPod, Service, Side, Stage,
+    StatefulSet, Until,
 };
 pub use observed::{
     Alarm, AlarmKind, Budget, ClusterMember, DesiredState, Expansion, FailedAction, Growth,

@@ -5,7 +5,7 @@
 
 use quorum::MemberId;
 
-use crate::Probe;
+use crate::{ClusterId, Probe};
 
 /// `spec.migration`, its record, and what was observed for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,15 +22,14 @@ pub struct Migration {
     /// Of the members without an object.
     pub probes: Vec<(MemberId, Probe)>,
     pub check: Check,
-    /// Reasons not to begin, each with what to do.
+    /// Reasons not to begin and not to replace the old side, each with what to do.
     pub obstacles: Vec<String>,
     pub backup: Backup,
     /// The Services that follow the voters.
     pub services: Vec<Service>,
     /// The StatefulSet of the source.
     pub stateful_set: Option<StatefulSet>,
-    /// Digest of the membership whose voters have recently had equal hashes and member lists.
-    pub compared: Option<String>,
+    pub compared: Option<Compared>,
     pub hand_over: HandOver,
 }
 
@@ -41,6 +40,18 @@ pub struct HandOver {
     pub settings: String,
     /// Why one of them would stop the writes of all members, and what to do.
     pub unfit: Option<String>,
+}
+
+/// The result of the last [`Action::CompareMembers`](crate::Action::CompareMembers).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Compared {
+    /// Of the membership at that time.
+    pub digest: String,
+    pub hashed: Vec<MemberId>,
+    /// A step may rely on it.
+    pub is_recent: bool,
+    /// The proof that two of these members have different data.
+    pub difference: Option<String>,
 }
 
 /// Who runs a member.
@@ -123,6 +134,22 @@ pub struct Service {
     pub side: Result<Side, String>,
     /// Helm or `kubectl apply` has merged the selectors of both sides, so it selects no Pod.
     pub is_torn: bool,
+    /// It selects the members of the operator, or could not be read.
+    pub may_select_own: bool,
+    /// Its selector on the side of etcd, for users.
+    pub etcd_selector: String,
+    /// The Pods that this selector selects, or why they could not be read.
+    pub etcd_pods: Result<Vec<SelectedPod>, String>,
+}
+
+/// A Pod that a Service selects on the side of etcd.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct SelectedPod {
+    pub name: String,
+    /// The Service sends clients to it.
+    pub is_ready: bool,
+    /// The IDs in its response at the Service's target port; `None` without a response.
+    pub answers_as: Option<(ClusterId, MemberId)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -148,6 +175,13 @@ impl Migration {
     pub fn probe(&self, id: MemberId) -> Option<&Probe> {
         let mut probes = self.probes.iter();
         probes.find_map(|(of, probe)| (*of == id).then_some(probe))
+    }
+}
+
+impl Service {
+    /// Whether it can be changed, and does not select this side yet.
+    pub(crate) fn has_to_move(&self, to: Side) -> bool {
+        self.side.as_ref().is_ok_and(|side| *side != to || self.is_torn)
     }
 }
 

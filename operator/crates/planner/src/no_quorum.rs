@@ -1,11 +1,18 @@
 //! The reason why a cluster has no quorum, for its plan and its conditions.
 
 use crate::facts::{Facts, answer, broken, pod};
-use crate::{MemberObject, PodPhase, Survivor, Volume, VolumePhase, WaitingOn};
+use crate::{MemberObject, Migration, PodPhase, Survivor, Volume, VolumePhase, WaitingOn};
+
+/// A change of the leader or of the membership interrupts reads for much less than this.
+const INTERRUPTION_MS: u64 = 10_000;
 
 /// Why the voters that were known last have no quorum.
 pub(crate) fn why_no_quorum(facts: &Facts<'_>) -> WaitingOn {
-    if facts.moving().is_some() {
+    if let Some(migration) = facts.moving() {
+        if !has_lasting_failures(facts, migration) {
+            let why = "the member list cannot be read at the moment, as during an election";
+            return WaitingOn::Migrating { why: why.to_owned() };
+        }
         let why = "the operator reaches no quorum of the members of both sides; start those that \
                    are down, and check the network between them, the certificates and the password \
                    of root";
@@ -55,6 +62,15 @@ pub(crate) fn why_no_quorum(facts: &Facts<'_>) -> WaitingOn {
         };
     }
     WaitingOn::QuorumLost { voters, answering, needed, survivors: survivors(facts) }
+}
+
+/// Whether so many members of both sides have failed for long that the others are no majority.
+fn has_lasting_failures(facts: &Facts<'_>, migration: &Migration) -> bool {
+    let own = facts.last_voters().map(|voter| &voter.probe);
+    let probes: Vec<_> = own.chain(migration.probes.iter().map(|(_, probe)| probe)).collect();
+    let failed =
+        probes.iter().filter(|probe| facts.probe_failing_ms(probe) >= Some(INTERRUPTION_MS));
+    2 * failed.count() >= probes.len()
 }
 
 /// Members with a volume, sorted by term, then by commit index, as in the plugin and in

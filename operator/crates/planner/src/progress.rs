@@ -1,8 +1,10 @@
 //! The progress of a migration for the status: its phase, the members of etcd, and the steps that remain.
 
+use std::cmp::Reverse;
+
 use quorum::{MemberId, Role};
 
-use crate::facts::Facts;
+use crate::facts::{Facts, Route};
 use crate::{Backup, Check, ClusterMember, Migration, Probe, Side, Stage, Until};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,6 +16,8 @@ pub struct Progress {
     pub lag: Option<u64>,
     /// The remaining steps, for users; empty while the membership cannot be read.
     pub steps: Vec<String>,
+    /// The reasons not to begin and not to replace the old side.
+    pub obstacles: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,8 +50,8 @@ impl Progress {
             name: facts.member_name(member),
             id: member.id,
             role: member.role,
-            leads: facts.view.leader == Some(member.id),
-            healthy: facts.is_healthy(member),
+            leads: facts.is_leader(member),
+            healthy: facts.is_healthy_or_settles(member),
         });
         let lag = |member: &ClusterMember| match facts.probe_of(member)? {
             Probe::Answered(answer) => Some(facts.view.committed.saturating_sub(answer.raft_index)),
@@ -59,18 +63,19 @@ impl Progress {
             etcd: etcd.collect(),
             lag: facts.side(migration.to).into_iter().filter_map(lag).max(),
             steps,
+            obstacles: facts.obstacles(migration),
         }
     }
 }
 
 fn phase(facts: &Facts<'_>, migration: &Migration, has_joined: bool) -> MigrationPhase {
     let has_passed = (migration.to == Side::Etcd || migration.check == Check::Passed)
-        && migration.obstacles.is_empty()
+        && facts.obstacles(migration).is_empty()
         && facts.membership.is_some();
     match migration.stage {
         Some(Stage::Replaced) => MigrationPhase::Replaced,
+        _ if facts.rolls_back(migration) => MigrationPhase::RollingBack,
         Some(Stage::Irreversible) => MigrationPhase::Replacing,
-        Some(Stage::Reversible) if facts.rolls_back(migration) => MigrationPhase::RollingBack,
         Some(Stage::Reversible) if has_joined => MigrationPhase::Joined,
         Some(Stage::Reversible) if needs_backup(facts, migration) => MigrationPhase::BackingUp,
         Some(Stage::Reversible) => MigrationPhase::Joining,
@@ -85,7 +90,7 @@ fn needs_backup(facts: &Facts<'_>, migration: &Migration) -> bool {
     is_early && migration.backup != Backup::Done && facts.side(migration.to).is_empty()
 }
 
-/// The remaining steps, and whether none is left before the approval.
+/// The remaining steps, and whether the new side has joined as far as the spec allows.
 fn steps(facts: &Facts<'_>, migration: &Migration) -> (Vec<String>, bool) {
     let Some(membership) = facts.membership else {
         return (Vec::new(), false);
@@ -101,15 +106,24 @@ fn steps(facts: &Facts<'_>, migration: &Migration) -> (Vec<String>, bool) {
         let services = migration.services.iter();
         let others = services.filter(move |service| service.side != Ok(side));
         let to = if side == migration.to { "new" } else { "old" };
-        others.map(move |service| format!("route the Service {} to the {to} members", service.name))
+        others.map(move |service| {
+            let step = format!("route the Service {} to the {to} members", service.name);
+            match side {
+                Side::Own => step,
+                Side::Etcd => format!("{step}, by the selector {}", service.etcd_selector),
+            }
+        })
     };
     let removals = |members: &[&ClusterMember]| {
-        let mut names: Vec<String> =
-            members.iter().map(|member| facts.member_name(member)).collect();
-        names.sort_by(|a, b| (b.len(), b).cmp(&(a.len(), a)));
+        let mut members = members.to_vec();
+        members.sort_by_key(|member| {
+            let name = facts.member_name(member);
+            (is_own(member) && facts.is_leader(member), Reverse((name.len(), name)))
+        });
+        let names = members.iter().map(|member| facts.member_name(member));
         let stops =
             |name: &str| migration.stateful_set.iter().any(|set| set.ordinal(name).is_some());
-        let steps = names.into_iter().map(|name| {
+        let steps = names.map(|name| {
             if stops(&name) { format!("stop and remove {name}") } else { format!("remove {name}") }
         });
         steps.collect::<Vec<_>>()
@@ -140,20 +154,36 @@ fn steps(facts: &Facts<'_>, migration: &Migration) -> (Vec<String>, bool) {
             Some(_) => {}
         }
         voters += 1;
-        let is_early = voters < old.len();
+        let is_early = voters < old.len() || old.is_empty();
         serves_early |= is_early;
         let steps = if is_early { &mut before } else { &mut after };
         steps.push(format!("promote {name}"));
     }
-    let steps = if serves_early { &mut before } else { &mut after };
+    let mut services = migration.services.iter();
+    let awaits_promotion = before.is_empty()
+        && services.any(|service| facts.route(migration, service, migration.to) == Route::Early);
+    let steps = if serves_early && !awaits_promotion { &mut before } else { &mut after };
     steps.extend(routes(migration.to));
-    let has_joined = before.is_empty();
-    if !facts.is_approved(migration) {
+    let is_approved = facts.is_approved(migration);
+    let has_joined = before.is_empty() && (after.is_empty() || !is_approved);
+    let is_reversible = !matches!(migration.stage, Some(Stage::Irreversible | Stage::Replaced));
+    if !is_approved && (is_reversible || !old.is_empty()) {
         before.push("wait until spec.migration.until is Replaced".to_owned());
     }
+    if is_reversible {
+        after
+            .push("compare the hashes of all voters; a rollback is possible until then".to_owned());
+    }
     after.extend(removals(&old));
+    if migration.stage == Some(Stage::Irreversible) && old.is_empty() {
+        after.push("clean up after the old members".to_owned());
+    }
     after.push(match migration.to {
         Side::Own => "to finish, remove spec.migration; this raises the cluster version".to_owned(),
+        Side::Etcd if facts.is_deleted() => {
+            "complete the deletion; to delete without a hand-over, set spec.migration.rollback"
+                .to_owned()
+        }
         Side::Etcd => "to finish, delete this QuorateCluster".to_owned(),
     });
     ([before, after].concat(), has_joined)

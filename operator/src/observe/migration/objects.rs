@@ -1,15 +1,24 @@
 //! Reads the objects that only a migration needs.
 
+use std::collections::BTreeMap;
+
 use crd::{MigrationStage, QuorateBackup, QuorateCluster};
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt as _;
+use kube::api::ListParams;
+use manifests::migration::{former_address, former_selector_text};
 
-use crate::cluster::migration::{Found, MigrationObjects, Scale};
+use super::rival::rival;
+use super::trials::try_later_steps;
+use crate::cluster::migration::{Endpoint, Found, MigrationObjects, Scale};
 use crate::cluster::objects::ClusterObjects;
 use crate::context::Scope;
 use crate::flags::ACT;
 use crate::kubernetes::requests::answer;
+
+/// Pods of one Service that are read and asked for their IDs. No cluster has more members.
+const SELECTED_PODS_MAX: u32 = 32;
 
 /// An object that cannot be read is an error in the result, and delays only the steps that need it.
 pub(crate) async fn read_migration(
@@ -21,9 +30,7 @@ pub(crate) async fn read_migration(
         return MigrationObjects::default();
     };
     let services = migration.services.iter().map(|name| async move {
-        let service = read("Service", name, scope.api::<Service>().get(name)).await;
-        let missing = format!("there is no Service {name}; correct spec.migration.services");
-        (name.clone(), service.and_then(|found| found.ok_or(missing)))
+        (name.clone(), read("Service", name, scope.api::<Service>().get(name)).await)
     });
     let stateful_set = async {
         let name = cluster.migration_source()?.stateful_set_name.as_ref()?;
@@ -46,13 +53,28 @@ pub(crate) async fn read_migration(
     };
     let (services, stateful_set, backup) =
         futures::join!(futures::future::join_all(services), stateful_set, backup);
-    MigrationObjects {
+    let mut endpoints = BTreeMap::new();
+    for (name, service) in services.iter().filter(|_| objects.awaits_source() || cluster.is_mixed())
+    {
+        if let Ok(Some(service)) = service {
+            endpoints.insert(name.clone(), read_endpoints(scope, service).await);
+        }
+    }
+    let mut found = MigrationObjects {
         services,
+        endpoints,
+        refusals: Vec::new(),
         stateful_set,
         backup,
-        has_rival: has_rival(scope, objects),
+        rival: None,
         allowed_hosts: scope.context.settings.migration_hosts.clone(),
+    };
+    if !objects.has_lost_migration() {
+        found.refusals = try_later_steps(scope, cluster, &found).await;
     }
+    let clusters = scope.context.caches.clusters.state();
+    found.rival = rival(objects, &found, clusters.iter().map(AsRef::as_ref));
+    found
 }
 
 /// The name of the backup of a migration that has begun, if its spec has a store.
@@ -76,20 +98,23 @@ async fn read<T>(
     Err(format!("the operator cannot read the {kind} {name}: {why}"))
 }
 
-/// Whether another `QuorateCluster`, of any namespace, has members in the source or is about to add
-/// some. Of two that have none yet, the older one goes ahead.
-fn has_rival(scope: &Scope<'_>, objects: &ClusterObjects) -> bool {
-    let own = &objects.cluster;
-    let Some(id) = objects.etcd_cluster_id().filter(|_| objects.members.is_empty()) else {
-        return false;
-    };
-    let age = |cluster: &QuorateCluster| (cluster.creation_timestamp(), cluster.uid());
-    scope.context.caches.clusters.state().iter().any(|other| {
-        let Some(status) = other.status.as_ref().filter(|_| other.uid() != own.uid()) else {
-            return false;
-        };
-        let joins = other.is_mixed() && (!own.is_mixed() || age(other) < age(own));
-        let has_id = status.cluster_id.iter().any(|recorded| recorded.number() == Ok(id));
-        has_id && (joins || !status.members.is_empty())
-    })
+/// The Pods that a Service selects on the side of etcd.
+async fn read_endpoints(scope: &Scope<'_>, service: &Service) -> Found<Vec<Endpoint>> {
+    let selector = former_selector_text(service);
+    if selector.is_empty() {
+        return Ok(Vec::new());
+    }
+    let selected = ListParams::default().labels(&selector).limit(SELECTED_PODS_MAX);
+    let name = service.name_any();
+    let list = read("Pods of the Service", &name, scope.api::<Pod>().list(&selected)).await?;
+    let publishes_all =
+        service.spec.iter().any(|spec| spec.publish_not_ready_addresses == Some(true));
+    let endpoints = list.into_iter().flatten().filter_map(|pod| {
+        let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
+        let is_ready = pod.metadata.deletion_timestamp.is_none()
+            && conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
+        let address = former_address(service, &pod)?;
+        Some(Endpoint { pod: pod.name_any(), address, is_ready: is_ready || publishes_all })
+    });
+    Ok(endpoints.collect())
 }

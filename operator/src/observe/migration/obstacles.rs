@@ -14,7 +14,7 @@ const QUOTA_BYTES_DEFAULT: i64 = 2 << 30;
 /// The files of the log with the default settings.
 const LOG_BYTES: i64 = 500_000_000;
 
-pub(super) const RIVAL: &str = "the source belongs to another QuorateCluster, or another one is joining it; \
+const RIVAL: &str = "the source belongs to another QuorateCluster, or another one is joining it; \
     roll that migration back, or delete this cluster";
 
 /// For a source that has passed its check, and its members.

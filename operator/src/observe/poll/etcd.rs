@@ -1,5 +1,8 @@
 //! Finds the members of etcd during a migration, and the URLs at which to poll them.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
 use api::etcdserverpb as pb;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -14,7 +17,7 @@ const URLS_OF_MEMBER_MAX: usize = 3;
 
 #[derive(Default)]
 pub(super) struct Etcd {
-    /// Responses of another cluster do not count: a chart may start an empty one behind its Service.
+    /// Responses with another ID do not count.
     pub cluster_id: u64,
     /// The members without an object.
     pub ids: Vec<u64>,
@@ -25,7 +28,7 @@ pub(super) struct Etcd {
 /// `own`: the client URLs of the operator's members.
 pub(super) async fn find(scope: &Scope<'_>, objects: &ClusterObjects, own: &[String]) -> Etcd {
     let cluster = &objects.cluster;
-    let cluster_id = objects.etcd_cluster_id().filter(|_| !objects.migration.has_rival);
+    let cluster_id = objects.etcd_cluster_id().filter(|_| objects.migration.rival.is_none());
     // After the migration, only a member that has added itself again is polled.
     let is_listed = cluster.is_mixed() || objects.awaits_source();
     let endpoints = cluster.migration_source().filter(|_| is_listed);
@@ -44,12 +47,18 @@ pub(super) async fn find(scope: &Scope<'_>, objects: &ClusterObjects, own: &[Str
     let all = [own, &known].concat();
     let members = scope.members().and_etcd(&known);
     if let Some(login) = members.login() {
-        login.set_urls(all.clone());
+        login.set_urls(all);
     }
     let Some(cluster_id) = cluster_id else {
         return Etcd::default();
     };
-    let Some(mut listed) = first_list(&members, &all, cluster_id).await else {
+    // An empty cluster that a chart starts in the place of the source has the same IDs, so the
+    // operator's members decide while they have a quorum.
+    let mut listed = first_list(&members, own, cluster_id).await;
+    if listed.is_none() {
+        listed = first_list(&members, &known, cluster_id).await;
+    }
+    let Some(mut listed) = listed else {
         let ids = record.iter().flat_map(|record| &record.members);
         return Etcd {
             cluster_id,
@@ -69,6 +78,28 @@ pub(super) async fn find(scope: &Scope<'_>, objects: &ClusterObjects, own: &[Str
         ids: listed.iter().map(|member| member.id).collect(),
         urls: allowed(&client_urls),
     }
+}
+
+/// Asks the Pods that the Services select on the side of etcd for their cluster ID and member ID.
+/// `etcd_urls` show whether a port has TLS.
+pub(super) async fn identify_endpoints(
+    scope: &Scope<'_>,
+    objects: &ClusterObjects,
+    etcd_urls: &[String],
+) -> BTreeMap<SocketAddr, (u64, u64)> {
+    let endpoints = objects.migration.endpoints.values().flatten().flatten();
+    let urls = endpoints.filter_map(|endpoint| {
+        let port = format!(":{}", endpoint.address.port());
+        let similar = etcd_urls.iter().find(|url| url.ends_with(&port)).or(etcd_urls.first())?;
+        let (scheme, _) = similar.split_once("://")?;
+        Some((endpoint.address, format!("{scheme}://{}", endpoint.address)))
+    });
+    let urls: BTreeMap<SocketAddr, String> = urls.collect();
+    let members = &scope.members().and_etcd(&urls.values().cloned().collect::<Vec<_>>());
+    let asked = urls
+        .into_iter()
+        .map(|(address, url)| async move { Some((address, members.identify(&url).await?)) });
+    futures::future::join_all(asked).await.into_iter().flatten().collect()
 }
 
 /// The members according to the first member that has a quorum.

@@ -83,7 +83,7 @@ impl<'a> Facts<'a> {
         self.probe_failing_ms(&object.probe)
     }
 
-    pub(super) fn probe_failing_ms(&self, probe: &Probe) -> Option<u64> {
+    pub(crate) fn probe_failing_ms(&self, probe: &Probe) -> Option<u64> {
         match probe {
             Probe::Unknown => None,
             Probe::Silent { failed_since_ms, .. } => Some(self.since(*failed_since_ms)),

@@ -1,9 +1,11 @@
 //! The two sides of a migration: which members each has, and their health.
 
-use quorum::{Health, Role};
+use quorum::{Health, Role, UnhealthyReason};
 
 use super::Facts;
-use crate::{ClusterMember, EtcdMember, Migration, OperationKind, Probe, Side, Stage, Until};
+use crate::{
+    ClusterMember, Compared, EtcdMember, Migration, OperationKind, Probe, Side, Stage, Until,
+};
 
 impl<'a> Facts<'a> {
     /// The migration, while members of etcd take part in the cluster or are about to.
@@ -67,6 +69,29 @@ impl<'a> Facts<'a> {
         counted.is_some_and(|counted| counted.health == Health::Healthy)
     }
 
+    /// It is healthy, or will count as healthy if its probes continue to succeed.
+    pub(crate) fn is_healthy_or_settles(&self, member: &ClusterMember) -> bool {
+        let health = self.view.member(member.id).map(|counted| counted.health);
+        matches!(
+            health,
+            Some(Health::Healthy | Health::Unhealthy(UnhealthyReason::ConnectedFor(_)))
+        )
+    }
+
+    pub(crate) fn is_leader(&self, member: &ClusterMember) -> bool {
+        self.view.leader == Some(member.id)
+    }
+
+    /// The last comparison, if it was one of the present membership.
+    pub(crate) fn comparison<'m>(&self, migration: &'m Migration) -> Option<&'m Compared> {
+        let digest = &self.membership?.digest;
+        migration.compared.as_ref().filter(|compared| compared.digest == *digest)
+    }
+
+    pub(crate) fn difference<'m>(&self, migration: &'m Migration) -> Option<&'m String> {
+        self.comparison(migration)?.difference.as_ref()
+    }
+
     /// Like [`Facts::dead`], for a member of either side.
     pub(crate) fn is_dead(&self, member: &ClusterMember) -> bool {
         match self.object_of(member) {
@@ -101,20 +126,31 @@ impl<'a> Facts<'a> {
         desired.deletion_requested && !desired.deletion_protection
     }
 
-    /// The new side leaves again. A cluster that is deleted must not take voters of the source
-    /// with it.
+    /// The new side leaves again.
+    ///
+    /// A deletion leaves the voters of etcd with a quorum. It undoes a migration from etcd while one
+    /// of them still has its Pod, also after the irreversible step. It completes a hand-over that has
+    /// one of them.
     pub(crate) fn rolls_back(&self, migration: &Migration) -> bool {
-        let is_asked = migration.rollback || self.is_deleted() && migration.to == Side::Own;
-        let has_way_back =
-            self.membership.is_none() || !self.side_voters(migration.to.other()).is_empty();
-        is_asked && migration.stage == Some(Stage::Reversible) && has_way_back
+        let is_unknown = self.membership.is_none();
+        let old = self.side_voters(migration.to.other());
+        let is_undone_by_deletion = self.is_deleted()
+            && (migration.to == Side::Own
+                || !is_unknown && self.side_voters(Side::Etcd).is_empty());
+        match migration.stage {
+            Some(Stage::Reversible) => {
+                (migration.rollback || is_undone_by_deletion) && (is_unknown || !old.is_empty())
+            }
+            Some(Stage::Irreversible) if is_undone_by_deletion && migration.to == Side::Own => {
+                is_unknown || old.iter().any(|voter| !self.is_scaled_away(voter))
+            }
+            _ => false,
+        }
     }
 
     /// The old side may be removed.
     pub(crate) fn is_approved(&self, migration: &Migration) -> bool {
-        let is_listed = self.membership.is_some() && migration.has_begun();
-        let is_gone = is_listed && self.side(migration.to.other()).is_empty();
-        migration.until == Until::Replaced || self.is_deleted() || is_gone
+        migration.until == Until::Replaced || self.is_deleted() && migration.to == Side::Etcd
     }
 
     /// The number of voters that the new side gets.
@@ -150,10 +186,7 @@ impl<'a> Facts<'a> {
         let Some(migration) = self.moving() else {
             return false;
         };
-        let leaves = match migration.to {
-            Side::Own => self.rolls_back(migration),
-            Side::Etcd => migration.stage == Some(Stage::Irreversible),
-        };
+        let leaves = migration.stage != Some(Stage::Replaced);
         let has_members = match self.membership {
             Some(_) => !self.side(Side::Own).is_empty(),
             None => !self.objects.is_empty(),

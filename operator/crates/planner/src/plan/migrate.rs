@@ -17,6 +17,7 @@
 //! the condition holds. `Break` has what must happen first: another action, or a wait.
 
 mod begin;
+mod compare;
 mod join;
 mod leave;
 mod services;
@@ -31,6 +32,10 @@ use crate::{
     Action, BlockedChange, ClusterMember, EtcdMember, Migration, OperationKind, Outcome, Role,
     Side, Stage, Until, WaitingOn,
 };
+
+/// A Pod restarts and a hash ends within this time. A member of etcd that fails for longer needs its
+/// owner.
+const ETCD_RETURNS_WITHIN_MS: u64 = 60_000;
 
 /// A change of the membership.
 #[derive(Clone, Copy)]
@@ -69,6 +74,11 @@ impl<'a> Planner<'a> {
             self.may_continue(migration)?;
         }
         let rolls_back = self.facts.rolls_back(migration);
+        let is_source_gone =
+            migration.to == Side::Own && self.facts.side_voters(Side::Etcd).is_empty();
+        if self.facts.is_deleted() && is_source_gone {
+            return Break(Next::Act(Action::RecordMigration(Stage::Replaced)));
+        }
         // A rollback that removes the operator's members begins with the failed ones anyway.
         if (!rolls_back || migration.to == Side::Etcd)
             && let Some(next) = self.remove_failed(migration)
@@ -91,17 +101,45 @@ impl<'a> Planner<'a> {
             return Break(self.blocked(why));
         }
         self.no_alarm()?;
+        self.no_difference(migration)?;
         if let Some(next) = self.join_new_side(migration)? {
             return Continue(next);
         }
         self.take_services(migration)?;
-        if !self.facts.is_approved(migration) {
-            return Break(self.approval(
-                "the new members have joined; to remove the old ones, which cannot be undone, set \
-                 spec.migration.until to Replaced",
+        self.no_obstacle(migration)?;
+        self.approved(migration)?;
+        self.remove_old_side(migration)
+    }
+
+    /// After the irreversible step, only a step that needs something waits for it.
+    fn no_obstacle(&mut self, migration: &Migration) -> ControlFlow<Next> {
+        if matches!(migration.stage, Some(Stage::Irreversible | Stage::Replaced)) {
+            return Continue(());
+        }
+        match self.facts.obstacles(migration).first() {
+            Some(obstacle) => Break(self.blocked(obstacle)),
+            None => Continue(()),
+        }
+    }
+
+    fn approved(&mut self, migration: &Migration) -> ControlFlow<Next> {
+        let has_left = self.facts.side(migration.to.other()).is_empty();
+        let is_reversible = migration.stage == Some(Stage::Reversible);
+        if self.facts.is_approved(migration) || has_left && !is_reversible {
+            return Continue(());
+        }
+        if has_left {
+            return Break(self.blocked(
+                "the old members have left the cluster, as Pods with a preStop hook do; start them \
+                 again so that they join, or to continue without them, set spec.migration.until to \
+                 Replaced",
             ));
         }
-        self.remove_old_side(migration)
+        self.compared_for_clients(migration, false)?;
+        Break(self.approval(
+            "the new members have joined; to remove the old ones, which cannot be undone, set \
+             spec.migration.until to Replaced",
+        ))
     }
 
     fn may_continue(&mut self, migration: &Migration) -> ControlFlow<Next> {
@@ -269,15 +307,28 @@ impl<'a> Planner<'a> {
         }
         let name = self.facts.member_name(member);
         let id = member.id;
-        Break(if self.facts.is_scaled_away(member) {
+        let migration = self.facts.moving();
+        let is_reversible =
+            migration.is_some_and(|migration| migration.stage == Some(Stage::Reversible));
+        let is_lost = self.facts.failing_ms(member) >= Some(ETCD_RETURNS_WITHIN_MS);
+        Break(if self.facts.is_scaled_away(member) && !is_reversible {
+            self.migrating(format!("the Pod {name} is stopping"))
+        } else if self.facts.is_scaled_away(member) {
             self.blocked(format!(
                 "the StatefulSet has no Pod for the member {name} any more; scale it up again, or run \
                  `etcdctl member remove {id}`"
             ))
-        } else if self.facts.is_dead(member) && member.role == Role::Voter {
+        } else if is_lost && member.role == Role::Voter {
+            let rolls_back = migration.is_some_and(|migration| self.facts.rolls_back(migration));
+            let effect = if rolls_back {
+                ", and the rollback keeps the new voters meanwhile, because without them one more \
+                 failure could cost the quorum"
+            } else {
+                ""
+            };
             self.blocked(format!(
-                "the etcd member {name} does not serve the operator; check that it runs, and its \
-                 certificates; if it is lost, run `etcdctl member remove {id}`"
+                "the etcd member {name} does not serve the operator{effect}; check that it runs, and \
+                 its certificates; if it is lost, run `etcdctl member remove {id}`"
             ))
         } else {
             self.migrating(format!("the etcd member {name} does not count as healthy yet"))
@@ -294,17 +345,6 @@ impl<'a> Planner<'a> {
         ))
     }
 
-    /// The voters have the same data and the same list of members.
-    fn compared(&self, migration: &Migration) -> ControlFlow<Next> {
-        let digest = self.facts.membership.map(|membership| membership.digest.clone());
-        match digest {
-            Some(digest) if migration.compared.as_ref() != Some(&digest) => {
-                Break(Next::Act(Action::CompareMembers { digest }))
-            }
-            _ => Continue(()),
-        }
-    }
-
     // ---- reasons to wait
 
     fn migrating(&mut self, why: impl Into<String>) -> Next {
@@ -313,8 +353,8 @@ impl<'a> Planner<'a> {
 
     fn too_late_to_roll_back(&mut self) -> Next {
         self.blocked(
-            "the migration cannot be rolled back, because the removal of the old members has \
-             begun; set spec.migration.rollback to false to complete it, and then migrate in \
+            "the migration cannot be rolled back, because old members have left or are \
+             leaving; set spec.migration.rollback to false to complete it, and then migrate in \
              the other direction",
         )
     }

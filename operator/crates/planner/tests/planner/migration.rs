@@ -1,16 +1,23 @@
 //! The part of the model for a migration: the members of etcd, their StatefulSet, a Service, and the
 //! owner. The members of etcd are in the raft configuration of [`World`], with numbers from [`ETCD`] on.
+//!
+//! It is harm if a Service moves to no ready voter or away from another cluster, if clients or the
+//! last step get a member whose data differs, or if an old member leaves without the approval.
+
+mod scenarios;
 
 use std::collections::BTreeMap;
 
 use planner::{
-    Action, Answer, Backup, Check, EtcdMember, MemberId, Migration, Probe, Role, Service, Side,
-    Stage, StatefulSet, Until, WaitingOn, check, plan,
+    Action, Answer, Backup, Check, Compared, EtcdMember, MemberId, Migration, Probe, Role,
+    SelectedPod, Service, Side, Stage, StatefulSet, Until, WaitingOn, plan,
 };
 
 use crate::world::{COMMITTED, HOUR, Peer, ProbeResult, START_MS, World, id, name, number, url};
 
 pub(crate) const ETCD: u64 = 100;
+
+const FOREIGN: &str = "the Service selects another QuorateCluster";
 
 /// Events as `model.rs` lists them: the text, the next state, and the faults and edits that it costs.
 type Events = Vec<(String, World, u8, u8)>;
@@ -28,10 +35,16 @@ pub(crate) struct Moving {
     pub service: Side,
     /// The Service has the selectors of both sides.
     pub is_torn: bool,
+    /// The Service selects another QuorateCluster.
+    pub is_foreign: bool,
+    /// Its selector for etcd selects no Pod.
+    pub misses_etcd: bool,
     /// Of the source's StatefulSet, if the spec names one.
     pub replicas: Option<u32>,
-    /// The voters of the current membership were compared.
-    pub is_compared: bool,
+    /// If the current membership was compared, whether each of its members was hashed.
+    pub compared: Option<Vec<bool>>,
+    /// The voters of the new side have other data than the old ones.
+    pub is_diverged: bool,
     /// No member reaches one of the other side.
     pub is_cut: bool,
 }
@@ -72,7 +85,10 @@ fn moving(to: Side, etcd: u64) -> Moving {
         service: to.other(),
         is_torn: false,
         replicas: None,
-        is_compared: false,
+        is_foreign: false,
+        misses_etcd: false,
+        compared: None,
+        is_diverged: false,
         is_cut: false,
     }
 }
@@ -106,6 +122,12 @@ impl World {
 
     fn migration(&mut self) -> &mut Moving {
         self.moving.as_mut().unwrap()
+    }
+
+    /// As a preStop hook does in each Pod.
+    fn remove_etcd(&mut self) {
+        self.config.retain(|number, _| *number < ETCD);
+        self.migration().compared = None;
     }
 
     pub(crate) fn is_scaled_away(&self, number: u64) -> bool {
@@ -175,16 +197,68 @@ impl World {
             obstacles: Vec::new(),
             hand_over: planner::HandOver::default(),
             backup: moving.backup.clone(),
-            services: vec![Service {
-                name: "etcd".to_owned(),
-                side: Ok(moving.service),
-                is_torn: moving.is_torn,
-            }],
+            services: vec![self.observe_service(moving)],
             stateful_set: moving
                 .replicas
                 .map(|replicas| StatefulSet { name: "etcd".to_owned(), replicas: Ok(replicas) }),
-            compared: moving.is_compared.then(|| self.digest()),
+            compared: self.observe_comparison(moving),
         })
+    }
+
+    fn observe_service(&self, moving: &Moving) -> Service {
+        let running =
+            moving.etcd.iter().filter(|(_, process)| process.is_up && !moving.misses_etcd);
+        let pods = running.map(|(number, process)| SelectedPod {
+            name: name(*number),
+            is_ready: process.probed == ProbeResult::Good && !self.is_scaled_away(*number),
+            answers_as: self.cut_off.is_none().then(|| (self.cluster_id, id(*number))),
+        });
+        Service {
+            name: "etcd".to_owned(),
+            side: if moving.is_foreign { Err(FOREIGN.to_owned()) } else { Ok(moving.service) },
+            is_torn: moving.is_torn && !moving.is_foreign,
+            may_select_own: moving.service == Side::Own && !moving.is_foreign,
+            etcd_selector: "app=etcd".to_owned(),
+            etcd_pods: Ok(pods.collect()),
+        }
+    }
+
+    fn observe_comparison(&self, moving: &Moving) -> Option<Compared> {
+        let members = self.config.keys().zip(moving.compared.as_ref()?);
+        let hashed: Vec<u64> =
+            members.filter_map(|(number, is_hashed)| is_hashed.then_some(*number)).collect();
+        let has = |side| hashed.iter().any(|number| side_of(*number) == side);
+        let differs = moving.is_diverged && has(Side::Own) && has(Side::Etcd);
+        Some(Compared {
+            digest: self.digest(),
+            hashed: hashed.into_iter().map(id).collect(),
+            is_recent: true,
+            difference: differs.then(|| "a key is missing".to_owned()),
+        })
+    }
+
+    fn has_voters(&self, side: Side) -> bool {
+        self.voters().any(|number| side_of(number) == side)
+    }
+
+    /// Whether the Service would lead to a voter that serves.
+    fn has_endpoint(&self, side: Side) -> bool {
+        let misses_etcd = self.moving.as_ref().is_some_and(|moving| moving.misses_etcd);
+        let mut voters = self.voters().filter(|number| side_of(*number) == side);
+        voters.any(|number| match (self.process(number), self.members.get(&number)) {
+            (Some(process), _) => process.is_up && !self.is_scaled_away(number) && !misses_etcd,
+            (None, Some(member)) => {
+                member.probed == ProbeResult::Good
+                    && member.pod.as_ref().is_some_and(|pod| pod.labelled_voter)
+            }
+            (None, None) => false,
+        })
+    }
+
+    /// Whether a deletion has to leave a quorum behind.
+    pub(crate) fn shares_quorum_with_etcd(&self) -> bool {
+        let stage = self.moving.as_ref().and_then(|moving| moving.stage);
+        matches!(stage, Some(Stage::Reversible | Stage::Irreversible))
     }
 
     fn probe(&self, number: u64, process: &Process) -> Probe {
@@ -215,9 +289,25 @@ impl World {
         let digest = self.digest();
         let has_quorum = self.has_quorum();
         let is_deleted = self.desired.deletion_requested;
+        let new = self.moving.as_ref()?.to;
+        let has_both = self.has_voters(Side::Own) && self.has_voters(Side::Etcd);
+        let has_new = self.has_voters(new);
+        if matches!(action, Action::RouteService { to, .. } if !self.has_endpoint(*to)) {
+            return harm("it selects no ready voter");
+        }
+        let is_stopped = action.member().is_some_and(|name| self.is_scaled_away(number(name)));
         let moving = self.moving.as_mut()?;
-        let is_approved = moving.until == Until::Replaced || is_deleted && moving.to == Side::Etcd;
+        let is_approved =
+            if is_deleted { new == Side::Etcd } else { moving.until == Until::Replaced };
+        moving.is_diverged &= has_new;
+        let differs = moving.is_diverged && has_both;
         match action {
+            Action::RecordMigration(Stage::Irreversible) if !is_approved => {
+                return harm("it is not approved");
+            }
+            Action::RecordMigration(Stage::Irreversible) if differs => {
+                return harm("the data of the sides differs");
+            }
             Action::RecordMigration(stage) => {
                 moving.stage = Some(*stage);
                 self.recorded.cluster_id = Some(self.cluster_id);
@@ -225,7 +315,15 @@ impl World {
             Action::StartCheck => moving.check = Check::Running(String::new()),
             Action::DeleteCheck => moving.check = Check::Absent,
             Action::StartBackup => moving.backup = Backup::Running(String::new()),
-            Action::CompareMembers { .. } => moving.is_compared = true,
+            Action::CompareMembers { hashed, .. } => {
+                let numbers = self.config.keys();
+                moving.compared =
+                    Some(numbers.map(|number| hashed.contains(&id(*number))).collect());
+            }
+            Action::RouteService { .. } if moving.is_foreign => return harm(FOREIGN),
+            Action::RouteService { to, .. } if *to == new && differs => {
+                return harm("the data of the sides differs");
+            }
             Action::RouteService { to, .. } => {
                 moving.service = *to;
                 moving.is_torn = false;
@@ -245,7 +343,7 @@ impl World {
                 {
                     return harm("there is no backup");
                 }
-                moving.is_compared = false;
+                moving.compared = None;
                 if side_of(number) == Side::Own {
                     return None;
                 }
@@ -261,7 +359,7 @@ impl World {
                     Action::MemberPromote { .. } => {
                         self.config.get_mut(&number).unwrap().role = Role::Voter
                     }
-                    _ if moving.to == Side::Own && !is_approved => {
+                    _ if moving.to == Side::Own && !is_approved && !is_stopped => {
                         return harm("it is not approved");
                     }
                     _ => {
@@ -329,6 +427,12 @@ impl World {
                 moving.until = Until::Replaced;
             } else if text.contains("cannot be rolled back") {
                 moving.rollback = false;
+            } else if text.contains("the data of the members differs") {
+                moving.rollback = true;
+            } else if text.contains(FOREIGN) {
+                moving.is_foreign = false;
+            } else if text.contains("let it select the Pods of etcd") {
+                moving.misses_etcd = false;
             } else if text.contains("has added itself again") {
                 for process in moving.etcd.values_mut().filter(|process| process.is_up) {
                     process.is_up = !process.has_returned;
@@ -348,13 +452,15 @@ impl World {
         if self.config.keys().any(|number| side_of(*number) != side) {
             return Some(Err("both sides have members"));
         }
-        if moving.service != side || moving.is_torn {
+        if !moving.is_foreign && (moving.service != side || moving.is_torn) {
             return Some(Err("the Service selects the side without members"));
         }
         if !moving.rollback && moving.replicas > Some(0) {
             return Some(Err("Pods of the source are left"));
         }
-        let is_whole = self.members.is_empty() && self.voter_count() == moving.etcd.len();
+        // Members of the source may have left by themselves.
+        let is_complete = moving.to == Side::Own || self.voter_count() == moving.etcd.len();
+        let is_whole = self.members.is_empty() && is_complete;
         (side == Side::Etcd).then(|| is_whole.then_some(()).ok_or("etcd is not complete and alone"))
     }
 
@@ -416,7 +522,7 @@ pub(crate) fn faults(world: &World, next: &mut Events) {
                 let role = Role::Voter;
                 let started = true;
                 world.config.insert(number, Peer { role, started });
-                world.migration().is_compared = false;
+                world.migration().compared = None;
                 let process = world.migration().etcd.get_mut(&number).unwrap();
                 process.is_up = true;
                 process.has_returned = true;
@@ -427,10 +533,33 @@ pub(crate) fn faults(world: &World, next: &mut Events) {
     if moving.to == Side::Own && moving.stage == Some(Stage::Reversible) && has_own {
         push(next, world, "a hook removes the new members", (1, 0), |world| {
             world.config.retain(|number, _| *number >= ETCD);
-            world.migration().is_compared = false;
+            world.migration().compared = None;
             let pods = world.members.values_mut().filter_map(|member| member.pod.as_mut());
             pods.for_each(|pod| pod.end());
         });
+    }
+    // These have no effect on an operation, so the search has them only between two.
+    if moving.stage == Some(Stage::Reversible) && world.recorded.operation.is_none() {
+        faults_before_the_irreversible_step(world, moving, next);
+    }
+}
+
+fn faults_before_the_irreversible_step(world: &World, moving: &Moving, next: &mut Events) {
+    if !world.has_voters(moving.to) {
+        return;
+    }
+    push(next, world, "another cluster takes the Service", (1, 0), |world| {
+        world.migration().is_foreign = true;
+    });
+    push(next, world, "the selector for etcd selects no Pod", (1, 0), |world| {
+        world.migration().misses_etcd = true;
+    });
+    push(next, world, "the new side drops a write", (1, 0), |world| {
+        world.migration().is_diverged = true;
+        world.migration().compared = None;
+    });
+    if moving.to == Side::Own && world.has_quorum() {
+        push(next, world, "the old members leave", (1, 0), World::remove_etcd);
     }
 }
 
@@ -441,116 +570,7 @@ pub(crate) fn edits(world: &World, next: &mut Events) {
     push(next, world, "edit: revision r2", (0, 1), |world| {
         world.set_revision("r2", world.desired.version);
     });
-    // Otherwise the deletion destroys the cluster on purpose.
-    let leaves_to_etcd = |moving: &Moving| match moving.to {
-        Side::Own => matches!(moving.stage, None | Some(Stage::Reversible)),
-        Side::Etcd => matches!(moving.stage, Some(Stage::Irreversible | Stage::Replaced)),
-    };
-    if world.moving.iter().any(leaves_to_etcd) {
-        push(next, world, "edit: deletion of the cluster", (0, 1), |world| {
-            world.desired.deletion_requested = true;
-        });
-    }
-}
-
-/// Follows the plan until it waits for the owner. Returns the actions that the source notices.
-fn run(world: &mut World) -> Vec<String> {
-    let mut actions = Vec::new();
-    let mut idle = 0;
-    while idle < 8 {
-        let observed = world.observe();
-        let plan = plan(&observed, &world.policy);
-        check(&observed, &world.policy, &plan).unwrap();
-        let stalled =
-            plan.waiting.iter().find(|wait| wait.warns() && **wait != WaitingOn::HandedOver);
-        assert_eq!(stalled, None, "after {actions:#?}");
-        let Some(action) = plan.action else {
-            world.advance(world.policy.min_healthy_ms / 2);
-            idle += 1;
-            continue;
-        };
-        world.act(&action).unwrap();
-        idle = 0;
-        if action.calls_member() || action.changes_source() || action == Action::StartBackup {
-            actions
-                .push(action.to_string().replace(" the hashes and member lists of the voters", ""));
-        }
-    }
-    actions
-}
-
-fn progress(world: &World) -> planner::Progress {
-    plan(&world.observe(), &world.policy).summary.migration.unwrap()
-}
-
-#[test]
-fn three_members_are_replaced_in_the_steps_that_the_dry_run_lists() {
-    let mut world = World::from_etcd(3, 3, true);
-    world.migration().until = Until::Checked;
-    assert_eq!(run(&mut world), [""; 0]);
-    let dry_run = progress(&world);
-    assert_eq!(dry_run.phase, planner::MigrationPhase::Checked);
-    assert_eq!(
-        dry_run.steps.join("; "),
-        "save and verify a backup; add x-0 as a learner; promote x-0; add x-1 as a learner; \
-         promote x-1; add x-2 as a learner; route the Service etcd to the new members; \
-         wait until spec.migration.until is Replaced; promote x-2; stop and remove etcd-2; \
-         stop and remove etcd-1; stop and remove etcd-0; \
-         to finish, remove spec.migration; this raises the cluster version"
-    );
-
-    world.migration().until = Until::Joined;
-    assert_eq!(
-        run(&mut world).join("; "),
-        "create the backup before the migration; compare; add x-0 as a learner; compare; \
-         promote x-0; compare; add x-1 as a learner; compare; promote x-1; compare; \
-         add x-2 as a learner; route the Service etcd to the members of the operator"
-    );
-    assert_eq!(progress(&world).phase, planner::MigrationPhase::Joined);
-    assert_eq!(progress(&world).steps, dry_run.steps[7..]);
-
-    world.migration().until = Until::Replaced;
-    assert_eq!(
-        run(&mut world).join("; "),
-        "compare; promote x-2; compare; move the leader from 104 to a0; \
-         scale the StatefulSet etcd from 3 to 2; remove etcd-2 from the membership; compare; \
-         scale the StatefulSet etcd from 2 to 1; remove etcd-1 from the membership; compare; \
-         scale the StatefulSet etcd from 1 to 0; remove etcd-0 from the membership"
-    );
-    assert_eq!(progress(&world).phase, planner::MigrationPhase::Replaced);
-}
-
-#[test]
-fn the_source_serves_the_clients_again_when_the_link_is_cut_before_the_approval() {
-    let mut world = World::from_etcd(3, 3, false);
-    run(&mut world);
-    world.migration().is_cut = true;
-    world.update();
-    assert!(world.has_quorum());
-    world.advance(world.policy.min_healthy_ms);
-    let name = "etcd".to_owned();
-    let to = Side::Etcd;
-    let action = plan(&world.observe(), &world.policy).action;
-    assert_eq!(action, Some(Action::RouteService { name, to }));
-}
-
-#[test]
-fn a_member_that_the_source_has_added_stops_the_migration_but_not_its_rollback() {
-    let mut world = World::from_etcd(3, 3, false);
-    run(&mut world);
-    world.unknown_members.push(Role::Learner);
-    world.migration().until = Until::Replaced;
-    let stopped = plan(&world.observe(), &world.policy);
-    assert_eq!((stopped.action, stopped.waiting[0].reason()), (None, "UnknownMember"));
-    world.migration().rollback = true;
-    for _ in 0..100 {
-        let observed = world.observe();
-        let plan = plan(&observed, &world.policy);
-        check(&observed, &world.policy, &plan).unwrap();
-        match plan.action {
-            Some(action) => world.act(&action).unwrap(),
-            None => world.advance(world.policy.min_healthy_ms),
-        }
-    }
-    assert_eq!(world.migration_result(), Some(Ok(())));
+    push(next, world, "edit: deletion of the cluster", (0, 1), |world| {
+        world.desired.deletion_requested = true;
+    });
 }

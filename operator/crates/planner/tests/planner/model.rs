@@ -695,6 +695,43 @@ fn ignores_stopping_pods_of_etcd(observed: &Observed, policy: &Policy) -> Plan {
     plan
 }
 
+/// Takes the health of a side for that of the Pods which a selector selects.
+fn routes_without_reading_pods(observed: &Observed, policy: &Policy) -> Plan {
+    let mut altered = observed.clone();
+    let pods = observed.membership.iter().flat_map(|membership| {
+        membership.members.iter().map(|member| planner::SelectedPod {
+            name: member.name.clone(),
+            is_ready: true,
+            answers_as: Some((membership.cluster_id, member.id)),
+        })
+    });
+    let pods: Vec<_> = pods.collect();
+    for service in altered.migration.iter_mut().flat_map(|migration| &mut migration.services) {
+        service.etcd_pods = Ok(pods.clone());
+    }
+    plan(&altered, policy)
+}
+
+/// Continues after a comparison, whatever its result.
+fn ignores_differences(observed: &Observed, policy: &Policy) -> Plan {
+    let mut altered = observed.clone();
+    if let Some(compared) =
+        altered.migration.iter_mut().find_map(|migration| migration.compared.as_mut())
+    {
+        compared.difference = None;
+    }
+    plan(&altered, policy)
+}
+
+/// Deletes a cluster after the irreversible step as if it had no migration.
+fn deletes_next_to_old_voters(observed: &Observed, policy: &Policy) -> Plan {
+    let mut altered = observed.clone();
+    altered.migration.take_if(|migration| {
+        observed.desired.deletion_requested && migration.stage == Some(planner::Stage::Irreversible)
+    });
+    plan(&altered, policy)
+}
+
 /// Counts every member with a name as healthy, as etcd's check does.
 fn counts_named_members_as_healthy(observed: &Observed, policy: &Policy) -> Plan {
     let mut altered = observed.clone();
@@ -831,6 +868,23 @@ fn the_model_detects_incorrect_planners() {
         let violation = search.run(start).violation;
         let violation = violation.unwrap_or_else(|| panic!("{name}: not detected"));
         println!("{name}:\n{violation}\n");
+    }
+}
+
+#[test]
+fn the_model_and_the_check_detect_incorrect_migrations() {
+    for (planning, faults_max, start, text) in [
+        (routes_without_reading_pods as Planning, 1, World::to_etcd(1, 1), "ready voter"),
+        (ignores_differences, 1, World::from_etcd(1, 1, false), "to the members of the operator"),
+        (deletes_next_to_old_voters, 0, World::from_etcd(1, 1, true), "delete"),
+    ] {
+        for checked in [false, true] {
+            let edits_max = 1 - faults_max;
+            let search = Search { planning, checked, faults_max, edits_max, ..Search::of(1, 1, 1) };
+            let violation = search.run(start.clone()).violation.unwrap_or_default();
+            let last = violation.lines().last().unwrap_or_default();
+            assert!(last.contains(text), "{text}: {violation}");
+        }
     }
 }
 

@@ -763,7 +763,7 @@ impl World {
         result?;
         let stops_on_purpose = self.desired.replicas == 0
             // The deletion of a cluster that migrates leaves etcd with its quorum.
-            || self.desired.deletion_requested && self.moving.is_none()
+            || self.desired.deletion_requested && !self.shares_quorum_with_etcd()
             || matches!(
                 &self.recorded.operation,
                 // The first member restarts before the cluster has clients.

@@ -3,6 +3,8 @@
 //! A thread takes the place of the controllers: it runs as many processes as the StatefulSet has
 //! replicas, and gives the clients the members that the Service selects.
 
+mod pods;
+
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -48,6 +50,8 @@ pub(crate) struct Pods {
     pub members: Vec<Member>,
     /// The controller leaves the processes to the test.
     pub is_manual: bool,
+    /// The processes have no Pods.
+    pub is_outside: bool,
     pub clients: Option<Arc<Clients>>,
     /// How often a removed member has added itself again.
     pub returns: usize,
@@ -92,6 +96,7 @@ impl Source {
         let mut pods = Pods {
             members: Vec::new(),
             is_manual: false,
+            is_outside: false,
             clients: None,
             returns: 0,
             selected: Arc::default(),
@@ -288,6 +293,8 @@ fn control(world: &World, namespace: &str, pods: &Mutex<Pods>) {
         // Reaps a process that has exited, so that it is restarted below.
         member.exited();
     }
+    let in_pods = pods.members.iter().filter(|member| member.is_running() && !pods.is_outside);
+    let _ = pods::sync(world, &set, &in_pods.collect::<Vec<_>>());
     let addresses = world.kubelet.ready_addresses(namespace).into_iter();
     let own: Vec<String> = addresses.map(|host| format!("{}://{host}:2379", pods.scheme)).collect();
     let urls = if is_taken(&json!(service)) { own } else { pods.urls() };

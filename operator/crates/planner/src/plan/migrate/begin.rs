@@ -67,7 +67,8 @@ impl Planner<'_> {
         };
         let is_due = migration.to == Side::Etcd && !migration.has_begun() && !migration.rollback;
         let is_settled = self.waiting.iter().all(WaitingOn::is_note) && !self.differs();
-        let is_dry_run = migration.until == Until::Checked && migration.obstacles.is_empty();
+        let is_dry_run =
+            migration.until == Until::Checked && self.facts.obstacles(migration).is_empty();
         if !is_due || !is_settled || is_dry_run {
             return Next::Idle;
         }
@@ -75,8 +76,8 @@ impl Planner<'_> {
     }
 
     fn begin_migration(&mut self, migration: &Migration) -> Next {
-        if let Some(obstacle) = migration.obstacles.first() {
-            return self.blocked(obstacle);
+        if let Break(blocked) = self.no_obstacle(migration) {
+            return blocked;
         }
         if self.facts.membership.is_none() {
             return self.blocked(

@@ -24,12 +24,7 @@ impl<'a> Planner<'a> {
             if old == Side::Own || migration.stage != Some(Stage::Reversible) {
                 return Continue(Some(Move::Remove(learner)));
             }
-            let name = self.facts.member_name(learner);
-            let id = learner.id;
-            return Break(self.blocked(format!(
-                "the etcd member {name} is a learner, and there is room for only one; run `etcdctl \
-                 member promote {id}` or `etcdctl member remove {id}`"
-            )));
+            return Break(self.blocked(self.facts.no_room(learner)));
         }
         let voters = self.facts.side_voters(new).len();
         let is_complete = voters >= self.facts.voters_wanted(migration);
@@ -40,18 +35,22 @@ impl<'a> Planner<'a> {
             return Continue(Some(Move::Remove(learner)));
         }
         self.caught_up(learner)?;
-        let keeps_own_quorum = voters + 1 < self.facts.side_voters(old).len();
-        if !keeps_own_quorum && !self.facts.is_approved(migration) {
-            return Continue(None);
+        let old_voters = self.facts.side_voters(old).len();
+        let ends_own_quorum = old_voters > 0 && voters + 1 >= old_voters;
+        if ends_own_quorum {
+            if !self.facts.is_approved(migration) {
+                return Continue(None);
+            }
+            self.no_obstacle(migration)?;
         }
-        self.compared(migration)?;
+        self.compared_for_promotion(migration, learner)?;
         Continue(Some(Move::Promote(learner)))
     }
 
     fn add(&mut self, migration: &'a Migration) -> ControlFlow<Next, Option<Move<'a>>> {
         let joined = self.facts.side(migration.to);
-        if let Some(obstacle) = migration.obstacles.first().filter(|_| joined.is_empty()) {
-            return Break(self.blocked(obstacle));
+        if joined.is_empty() {
+            self.no_obstacle(migration)?;
         }
         if joined.is_empty() && migration.stage == Some(Stage::Reversible) {
             match &migration.backup {
@@ -61,7 +60,7 @@ impl<'a> Planner<'a> {
                 Backup::Failed(why) => return Break(self.blocked(why)),
             }
         }
-        self.compared(migration)?;
+        self.compared_for_addition(migration)?;
         if migration.to == Side::Own {
             // The spec is not acceptable, and an older target may lack the hold of the version.
             if self.differs() && self.facts.operation().is_none() {

@@ -10,21 +10,22 @@ use super::Move;
 use crate::facts::{Replacement, claim_deleted};
 use crate::{
     Action, BlockedChange, ClusterMember, MemberObject, Migration, Probe, Role, Side, Stage,
-    WaitingOn,
+    StatefulSet, WaitingOn,
 };
 
 impl<'a> Planner<'a> {
     pub(super) fn roll_back(&mut self, migration: &'a Migration) -> ControlFlow<Next, Move<'a>> {
         let new = migration.to;
         let old = migration.to.other();
-        // The stage `services` routes them back as soon as it can.
-        let mut services = migration.services.iter();
-        if let Some(service) = services.find(|service| service.side == Ok(new)) {
-            self.all_voters_healthy()?;
-            let name = &service.name;
-            return Break(
-                self.migrating(format!("the Service {name} still selects the new members")),
-            );
+        self.services_are_back(migration)?;
+        if migration.stage == Some(Stage::Irreversible) {
+            // Without the number of replicas, a voter that is stopping would count as one that stays.
+            if let Some(StatefulSet { replicas: Err(why), .. }) = &migration.stateful_set {
+                return Break(self.blocked(why));
+            }
+            if let Some(next) = self.remove_stopped(old) {
+                return next;
+            }
         }
         match self.next_to_leave(new) {
             Some(member) => self.removal(member, Some(old)),
@@ -43,9 +44,8 @@ impl<'a> Planner<'a> {
             if let Some(member) = old.iter().find(|member| self.is_down(member)) {
                 return Some(self.removal(member, None));
             }
-            if let Some(member) = old.iter().find(|member| self.facts.is_scaled_away(member)) {
-                let name = self.facts.member_name(member);
-                return Some(Break(self.migrating(format!("the Pod {name} is stopping"))));
+            if let Some(next) = self.remove_stopped(migration.to.other()) {
+                return Some(next);
             }
         }
         let mut own = self.facts.side(Side::Own);
@@ -55,6 +55,17 @@ impl<'a> Planner<'a> {
             object.is_some_and(|object| self.has_to_go(migration, object))
         })?;
         Some(self.removal(failed, None))
+    }
+
+    /// A member whose Pod the operator has stopped is removed as soon as it is down.
+    fn remove_stopped(&mut self, side: Side) -> Option<ControlFlow<Next, Move<'a>>> {
+        let mut members = self.facts.side(side).into_iter();
+        let member = members.find(|member| self.facts.is_scaled_away(member))?;
+        if self.is_down(member) {
+            return Some(self.removal(member, None));
+        }
+        let name = self.facts.member_name(member);
+        Some(Break(self.migrating(format!("the Pod {name} is stopping"))))
     }
 
     fn has_to_go(&self, migration: &Migration, object: &MemberObject) -> bool {
@@ -103,11 +114,12 @@ impl<'a> Planner<'a> {
         let new = migration.to;
         let old = migration.to.other();
         let member = self.next_to_leave(old);
-        if member.is_some() || migration.stage == Some(Stage::Reversible) {
-            self.compared(migration)?;
-        }
         if migration.stage == Some(Stage::Reversible) {
+            self.compared_for_irreversible_step(migration)?;
             return Break(Next::Act(Action::RecordMigration(Stage::Irreversible)));
+        }
+        if let Some(member) = member {
+            self.compared_for_removal(migration, member)?;
         }
         self.stop_pod(migration, member)?;
         let Some(member) = member else {
@@ -122,7 +134,9 @@ impl<'a> Planner<'a> {
                 etcd.name
             )));
         }
-        self.removal(member, Some(new))
+        // In a hand-over the operator's members lead until the last one leaves, so that no leader of
+        // etcd has to hash.
+        self.removal(member, Some(new).filter(|new| *new == Side::Own))
     }
 
     /// A Pod of a StatefulSet stops before its member is removed. In the other order it would start
@@ -151,12 +165,14 @@ impl<'a> Planner<'a> {
         Break(Next::Act(Action::ScaleStatefulSet { name, from, to }))
     }
 
-    /// Learners first, then voters that are down. A StatefulSet loses its last Pod first.
+    /// Learners first, then voters that are down. A StatefulSet loses its last Pod first, and the
+    /// operator its leader last.
     fn next_to_leave(&self, side: Side) -> Option<&'a ClusterMember> {
         self.facts.side(side).into_iter().min_by_key(|member| {
             let number = member.number.or(self.facts.ordinal(member).map(u64::from));
             let is_voter = member.role == Role::Voter;
-            (is_voter, !self.is_down(member), Reverse(number), member.id)
+            let stays_leader = side == Side::Own && self.facts.is_leader(member);
+            (is_voter, !self.is_down(member), stays_leader, Reverse(number), member.id)
         })
     }
 
