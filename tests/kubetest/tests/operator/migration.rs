@@ -80,6 +80,9 @@ fn a_release_of_bitnami_moves_with_the_commands_of_the_page() {
     let small = "replicas: 1\n  membership: {minHealthySeconds: 0}\n  options: {extraArgs: [--bcrypt-cost=4]}";
     page.replace("replicas: 3", small);
 
+    // The page creates its own.
+    cluster.kubectl(&["delete", "pvc", "backups"]);
+
     let shown = page.run("Dry run");
     assert!(shown.contains("Checked") && shown.contains(". stop and remove etcd-0"), "{shown}");
     assert_eq!(source.member_names(), ["etcd-0"]);
