@@ -2,6 +2,9 @@
 //! step, and with bad input. `QUORATE_MIGRATION_MB` sets the size.
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
+mod guards;
+mod walk;
+
 use std::io::Write as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
