@@ -165,6 +165,7 @@ fn a_cluster_is_handed_over_with_the_commands_of_the_page() {
     page.replace("http://etcd-0.example:2380", &source.pods().members[0].peer_url);
     let shown = page.run("Add the members of etcd");
     assert!(shown.contains("start etcd on an empty data directory"), "{shown}");
+    assert!(shown.contains(" --max-learners=2 ") && shown.contains("(etcd 3.7)"), "{shown}");
     start_requested_members(&cluster, &source);
     page.run("Remove the members of the operator");
     let object = cluster.until_waiting("HandedOver", STEP);
