@@ -1,6 +1,6 @@
 //! Plain connections or TLS, chosen as by etcdctl.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use tls::{Connector, KeyPairFiles, Protocols, Settings, Stream};
 use tokio::net::TcpStream;
@@ -92,6 +92,11 @@ impl Security {
     /// Whether there is a client certificate, whose common name can be a user.
     pub fn has_certificate(&self) -> bool {
         self.settings.certificate.is_some()
+    }
+
+    /// The file of `--cacert`.
+    pub fn trusted_ca_file(&self) -> Option<&Path> {
+        self.settings.trusted_ca_file.as_deref()
     }
 
     /// The endpoint as `host:port`, or as `https://host:port` if it uses TLS. As in etcd's client, only

@@ -32,9 +32,13 @@ impl PeerCertificate {
     /// When it expires, in seconds since 1970. `None` for a certificate like those of `--auto-tls`,
     /// which nobody verifies, and which etcd uses beyond that date.
     pub fn expiry(&self) -> Option<i64> {
-        let is_automatic = self.0.is_self_issued() && self.0.common_name().is_empty();
-        (!is_automatic).then(|| self.0.not_after())
+        (!is_automatic(&self.0)).then(|| self.0.not_after())
     }
+}
+
+/// Whether a certificate is like those of `--auto-tls`.
+pub(crate) fn is_automatic(certificate: &Certificate) -> bool {
+    certificate.is_self_issued() && certificate.common_name().is_empty()
 }
 
 impl<S> Stream<S> {

@@ -173,7 +173,7 @@ impl ServerCertVerifier for ServerVerifier {
 }
 
 /// As in Go, every certificate that was sent must be well-formed, also one that no chain needs.
-fn parse_chain(
+pub(crate) fn parse_chain(
     leaf: &CertificateDer<'_>,
     others: &[CertificateDer<'_>],
 ) -> Result<(Certificate, Vec<Certificate>), rustls::Error> {
