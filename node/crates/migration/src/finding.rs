@@ -2,6 +2,8 @@
 
 use quorum::MemberId;
 
+use crate::cause::Cause;
+
 /// A way to move a cluster while it serves clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
@@ -147,6 +149,11 @@ codes! {
     RoundTripHigh "round_trip_high" Warning JOIN;
     EndpointUnreachable "endpoint_unreachable" Warning BOTH;
 
+    ClientsRefused "clients_refused" Blocker JOIN;
+    ClientTlsUnchecked "client_tls_unchecked" Warning JOIN;
+    NamesEnd "names_end" Warning JOIN;
+    CompactionUnseen "compaction_unseen" Warning JOIN;
+
     ForceNewCluster "force_new_cluster" Blocker IN_PLACE;
     FlagRejected "flag_rejected" Warning BOTH;
     SettingsDiffer "settings_differ" Warning BOTH;
@@ -169,6 +176,8 @@ codes! {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub code: Code,
+    /// `None` for the usual cause of the code.
+    pub cause: Option<Cause>,
     /// The members concerned, which the message does not name; empty for the whole cluster.
     pub members: Vec<MemberId>,
     pub message: String,
@@ -201,6 +210,17 @@ impl Findings {
         message: impl Into<String>,
         next_step: impl Into<String>,
     ) {
+        self.add_caused(code, None, member, message, next_step);
+    }
+
+    pub(crate) fn add_caused(
+        &mut self,
+        code: Code,
+        cause: impl Into<Option<Cause>>,
+        member: Option<MemberId>,
+        message: impl Into<String>,
+        next_step: impl Into<String>,
+    ) {
         if matches!((self.wanted, code.method()), (Some(wanted), Some(only)) if wanted != only) {
             return;
         }
@@ -216,6 +236,7 @@ impl Findings {
             }
             None => self.found.push(Finding {
                 code,
+                cause: cause.into(),
                 members: member.into_iter().collect(),
                 message,
                 next_step,

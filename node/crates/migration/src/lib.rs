@@ -18,6 +18,8 @@
 #![forbid(unsafe_code)]
 
 pub mod agreement;
+mod cause;
+mod client_ports;
 mod cluster;
 mod differences;
 mod etcd_flags;
@@ -30,14 +32,17 @@ mod tests;
 mod version;
 pub mod way_out;
 
+pub use cause::Cause;
+pub use client_ports::{ClientPort, NewClientPort, PortTls, Trust};
 pub use cluster::{Cluster, Member};
 pub use etcd_flags::{EtcdFlags, QUORATE_FLAGS, SETTINGS, Settings};
 pub use finding::{Code, Finding, Method, Severity};
 pub use observed::{
     Access, Alarm, Disk, Endpoint, Failure, Flags, Listed, Login, NewCertificate, NewMember,
-    Observed, OwnSettings, Peer, PeerReply, PeerVersion, Status, Token, V2,
+    Observed, OwnSettings, Peer, PeerReply, PeerVersion, Rejection, Status, Token, V2,
 };
 pub use quorum::MemberId;
+pub use rules::ports_of;
 pub use version::{Target, Version};
 
 use finding::Findings;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use quorum::MemberId;
 
+use crate::client_ports::{ClientPort, NewClientPort};
 use crate::etcd_flags::Settings;
 
 /// What one machine has found out about a cluster.
@@ -12,11 +13,18 @@ pub struct Observed {
     /// Seconds since 1970.
     pub now_s: i64,
     pub access: Access,
+    /// Why the access is [`Access::Rejected`], if that is known.
+    pub rejection: Option<Rejection>,
     /// The given endpoints, then the other client URLs of their member lists.
     pub endpoints: Vec<Endpoint>,
     /// The peer URLs of these lists.
     pub peers: Vec<Peer>,
     pub new_member: NewMember,
+    /// What each of the endpoints accepts.
+    pub client_ports: Vec<ClientPort>,
+    pub new_client_port: Option<NewClientPort>,
+    /// The first revision cannot be read any more.
+    pub is_compacted: bool,
     pub disk: Option<Disk>,
 }
 
@@ -33,6 +41,15 @@ pub enum Access {
     Rejected,
     /// No member has decided; contains the error.
     Unknown(String),
+}
+
+/// A reason for a rejected login that another password alone does not resolve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rejection {
+    /// The password begins or ends with white space.
+    PaddedPassword,
+    /// The user was created with `--no-password`.
+    PasswordlessUser,
 }
 
 /// A user that is logged in, with a password or a certificate.
@@ -103,6 +120,8 @@ pub struct Status {
     pub members: Vec<Listed>,
     /// The peers to which the member has lost its connection.
     pub disconnected: Vec<MemberId>,
+    /// The peers to which it has one, as far as its metrics show them.
+    pub connected: Vec<MemberId>,
     pub v2: V2,
     /// `None` if the member does not show its command line.
     pub flags: Option<Flags>,
@@ -176,7 +195,8 @@ pub struct Peer {
     pub reply: PeerReply,
     /// Why the authorities of the new member do not accept the member's certificate.
     pub untrusted: Option<String>,
-    /// When the member's certificate expires, in seconds since 1970.
+    /// When the member's certificate expires, in seconds since 1970. `None` without one, and for that
+    /// of `--peer-auto-tls`.
     pub not_after_s: Option<i64>,
     pub round_trip_us: Option<u64>,
     pub is_downgrading: bool,

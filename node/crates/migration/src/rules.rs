@@ -1,6 +1,7 @@
 //! The list of the rules, by subject.
 
 mod auth;
+mod clients;
 mod data;
 mod entries;
 mod flags;
@@ -9,6 +10,9 @@ mod network;
 mod versions;
 pub(crate) mod way_out;
 
+pub use clients::ports_of;
+
+use crate::cause::Cause;
 use crate::cluster::Cluster;
 use crate::finding::{Code, Findings};
 use crate::observed::{Access, Failure, Observed};
@@ -17,7 +21,7 @@ use crate::version::Target;
 /// Finds the cluster behind the given endpoints, or reports why there is none to assess.
 pub(crate) fn identify(observed: &Observed, findings: &mut Findings) -> Option<Cluster> {
     if matches!(observed.access, Access::Required | Access::Rejected) {
-        auth::credentials(&observed.access, findings);
+        auth::credentials(observed, findings);
         return None;
     }
     let given = || observed.endpoints.iter().filter(|endpoint| endpoint.is_given);
@@ -43,11 +47,19 @@ pub(crate) fn identify(observed: &Observed, findings: &mut Findings) -> Option<C
     for endpoint in given() {
         let url = &endpoint.url;
         match &endpoint.answer {
-            Ok(_) => findings.add(
+            Ok(_) => findings.add_caused(
                 Code::NoAnswer,
+                Cause::Learner,
                 None,
                 format!("{url} returns no member list: it is a learner, or is still joining"),
                 "pass the endpoint of a voter",
+            ),
+            Err(Failure::Unreachable(error)) if has_auto_tls(url, observed) => findings.add_caused(
+                Code::NoAnswer,
+                Cause::AutoTls,
+                None,
+                format!("{url} has a certificate of --auto-tls, which no authority has signed: {error}"),
+                "pass an endpoint with https, and --insecure-skip-tls-verify",
             ),
             Err(Failure::Unreachable(error)) => findings.add(
                 Code::NoAnswer,
@@ -57,7 +69,7 @@ pub(crate) fn identify(observed: &Observed, findings: &mut Findings) -> Option<C
             ),
             // The failed login is the cause.
             Err(Failure::Denied(_)) if matches!(observed.access, Access::Unknown(_)) => {
-                auth::credentials(&observed.access, findings);
+                auth::credentials(observed, findings);
             }
             Err(Failure::Denied(error)) => findings.add(
                 Code::AccessDenied,
@@ -70,6 +82,11 @@ pub(crate) fn identify(observed: &Observed, findings: &mut Findings) -> Option<C
     None
 }
 
+fn has_auto_tls(url: &str, observed: &Observed) -> bool {
+    let ports = observed.client_ports.iter().filter(|port| port.url == url);
+    ports.filter_map(|port| port.tls.as_ref()).any(|tls| tls.is_automatic)
+}
+
 /// Applies all rules to a cluster.
 pub(crate) fn apply(observed: &Observed, cluster: &Cluster, findings: &mut Findings) {
     versions::check(observed, cluster, findings);
@@ -78,6 +95,8 @@ pub(crate) fn apply(observed: &Observed, cluster: &Cluster, findings: &mut Findi
     entries::check(observed, cluster, None, findings);
     auth::check(observed, cluster, findings);
     network::check(observed, cluster, findings);
+    clients::check(observed, cluster, findings);
+    clients::compaction(observed, cluster, findings);
     flags::check(cluster, findings);
 }
 
@@ -96,5 +115,8 @@ pub(crate) fn apply_way_out(
     entries::check(observed, cluster, target.release, findings);
     auth::check(observed, cluster, findings);
     network::check(observed, cluster, findings);
+    if observed.new_client_port.is_some() {
+        clients::check(observed, cluster, findings);
+    }
     way_out::check(cluster, target, findings);
 }

@@ -1,7 +1,10 @@
 //! Each case changes the observations of a healthy cluster in one respect.
 
+mod causes;
+
 use std::collections::BTreeSet;
 
+use self::causes::with_client_tls;
 use super::*;
 
 mod way_out;
@@ -65,6 +68,7 @@ fn healthy(voters: u64) -> Observed {
             }),
         },
         disk: Some(Disk { path: "/data".to_owned(), free_bytes: 10_000_000_000 }),
+        ..Observed::default()
     }
 }
 
@@ -269,6 +273,13 @@ const CASES: &[Case] = &[
     (|seen| seen.set("election-timeout", "500"), "both: round_trip_high@1@2@3 settings_to_copy@1@2@3"),
     (|seen| seen.endpoints.push(Endpoint { url: "http://a:1".into(), is_given: true, answer: refused() }), "both: endpoint_unreachable"),
     (|seen| { let mut own = seen.endpoints[1].clone(); own.answer = refused(); seen.endpoints[1].url = "http://a:1".into(); seen.endpoints.push(own) }, "both: endpoint_unreachable@2"),
+    // Clients.
+    (|seen| with_client_tls(seen).client_authorities = None, "in-place: clients_refused"),
+    (|seen| { with_client_tls(seen); seen.new_client_port = None }, "both: client_tls_unchecked"),
+    (|seen| with_client_tls(seen).trust = Trust::Unknown, "both: client_tls_unchecked"),
+    (|seen| { with_client_tls(seen); seen.new_client_port.as_mut().unwrap().names.pop(); }, "both: names_end"),
+    (|seen| seen.is_compacted = true, "both: compaction_unseen"),
+    (|seen| { seen.is_compacted = true; seen.set("auto-compaction-retention", "1h") }, "both: settings_to_copy@1@2@3"),
     // Flags.
     (|seen| seen.flags(1).forces_new_cluster = true, "join: force_new_cluster@2"),
     (|seen| seen.flags(1).errors.push("wrong".into()), "both: flag_rejected@2"),

@@ -162,13 +162,18 @@ impl fmt::Debug for Login {
 
 impl User {
     async fn log_in(&self, mut connection: Connection) -> Result<Option<String>, Error> {
-        let password = match &self.password {
-            Password::Text(text) => text.clone(),
+        connection.log_in(&self.name, &self.password.read()?).await
+    }
+}
+
+impl Password {
+    pub(crate) fn read(&self) -> Result<String, Error> {
+        match self {
+            Password::Text(text) => Ok(text.clone()),
             Password::File(file) => std::fs::read_to_string(file).map_err(|error| {
                 Error::Broken(format!("{PASSWORD_UNREADABLE} {}: {error}", file.display()))
-            })?,
-        };
-        connection.log_in(&self.name, &password).await
+            }),
+        }
     }
 }
 

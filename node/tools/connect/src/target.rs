@@ -62,6 +62,16 @@ impl Target {
         !matches!(self.login.credentials, Credentials::None)
     }
 
+    /// Whether the password begins or ends with a line break or other white space, as an editor or
+    /// `echo` adds it.
+    pub fn has_padded_password(&self) -> bool {
+        let Credentials::Users(users) = &self.login.credentials else {
+            return false;
+        };
+        let mut passwords = users.iter().filter_map(|user| user.password.read().ok());
+        passwords.any(|password| password.trim() != password || password.starts_with('\u{feff}'))
+    }
+
     /// Whether there is a token that this endpoint may receive.
     pub fn sends_token_to(&self, endpoint: &str) -> bool {
         self.login.token(endpoint).is_some()

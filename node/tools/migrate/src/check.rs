@@ -11,7 +11,9 @@
 //! them only read; `access` names those that pass through the raft log.
 
 mod access;
+mod client_ports;
 mod clients;
+mod history;
 mod json;
 mod new_member;
 mod observe;
@@ -67,10 +69,12 @@ pub(crate) struct Flags {
     summary_file: Option<PathBuf>,
     #[command(flatten)]
     new_member: new_member::Flags,
+    #[command(flatten)]
+    new_client_port: client_ports::Flags,
 }
 
 pub(crate) fn run(flags: Flags, review: Review) -> Result<ExitCode> {
-    let is_join = flags.new_member.is_given();
+    let is_join = flags.new_member.is_given() || flags.new_client_port.is_given();
     let wanted = flags.method.or(is_join.then_some(Method::Join));
     let to_etcd = flags.to_etcd;
     let as_json = flags.json;
@@ -126,6 +130,7 @@ fn target(mut flags: Flags, review: Review) -> Result<observe::Target> {
     let cluster = flags.connect.resolve(&Variables::of_process(), DEFAULTS)?;
     Ok(observe::Target {
         timeout: cluster.dial_timeout.max(cluster.command_timeout),
+        new_client_port: client_ports::read(flags.new_client_port, &cluster.security)?,
         cluster,
         new_member: new_member::read(flags.new_member)?,
         data_dir: flags.data_dir,

@@ -1,5 +1,7 @@
 //! `quorate migrate check` on clusters of real etcd members.
 
+mod clients;
+
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -377,7 +379,7 @@ fn peer_tls_is_checked_in_both_directions() {
 
     let client =
         ["--method=join", "--cacert", own.cert(), "--cert", old.cert(), "--key", old.key()];
-    until(&cluster, &client, "0 ready: peer_tls_unchecked");
+    until(&cluster, &client, "0 ready: peer_tls_unchecked client_tls_unchecked");
     let distrustful = until(&cluster, &["--cacert", foreign.cert()], "1 unknown: no_answer");
     assert!(distrustful.to_string().contains("unknown authority"), "{distrustful:#}");
 
@@ -390,6 +392,11 @@ fn peer_tls_is_checked_in_both_directions() {
             new.key(),
             "--peer-trusted-ca-file",
             trusted,
+            "--listen-client-urls=https://127.0.0.1:1",
+            "--cert-file",
+            old.cert(),
+            "--trusted-ca-file",
+            own.cert(),
         ];
         // These flags select the method.
         until(&cluster, &[&client[1..], &member].concat(), expected);

@@ -2,23 +2,29 @@
 
 use std::ops::RangeInclusive;
 
+use crate::cause::Cause;
 use crate::cluster::Cluster;
 use crate::finding::{Code, Findings};
-use crate::observed::{Access, Login, Observed, Token};
+use crate::observed::{Access, Login, Observed, Rejection, Token};
 
 /// The sizes of RSA keys with which Quorate signs tokens.
 const RSA_BITS: RangeInclusive<usize> = 2048..=8192;
 
 pub(super) fn check(observed: &Observed, cluster: &Cluster, findings: &mut Findings) {
     let Access::Granted(login) = &observed.access else {
-        return credentials(&observed.access, findings);
+        return credentials(observed, findings);
     };
     if !login.is_root {
+        let next_step = if login.token.is_some() {
+            "pass a user with this role; the snapshot before a move needs it too"
+        } else {
+            "pass a certificate whose common name is a user with this role, or such a user with --user"
+        };
         findings.add(
             Code::RootRequired,
             None,
             "the user does not have the role root, which adding and removing members requires",
-            "pass a user with this role; the snapshot before a move needs it too",
+            next_step,
         );
     }
     if login.lacks_root_role {
@@ -33,8 +39,8 @@ pub(super) fn check(observed: &Observed, cluster: &Cluster, findings: &mut Findi
 }
 
 /// Reports why there is no login.
-pub(super) fn credentials(access: &Access, findings: &mut Findings) {
-    match access {
+pub(super) fn credentials(observed: &Observed, findings: &mut Findings) {
+    match &observed.access {
         Access::Open | Access::Granted(_) => {}
         Access::Required => findings.add(
             Code::CredentialsRequired,
@@ -42,12 +48,7 @@ pub(super) fn credentials(access: &Access, findings: &mut Findings) {
             "auth is enabled, and no user was given",
             "pass a user with the role root: --user with ETCDCTL_PASSWORD, or its certificate with --cert and --key",
         ),
-        Access::Rejected => findings.add(
-            Code::CredentialsRejected,
-            None,
-            "the cluster rejects the user or the password",
-            "correct --user and --password, or ETCDCTL_USER and ETCDCTL_PASSWORD",
-        ),
+        Access::Rejected => rejected(observed.rejection, findings),
         Access::Unknown(error) => findings.add(
             Code::AuthUnknown,
             None,
@@ -55,6 +56,27 @@ pub(super) fn credentials(access: &Access, findings: &mut Findings) {
             "a login needs a voter and a quorum: pass the endpoint of a voter, and start the members that are down",
         ),
     }
+}
+
+fn rejected(rejection: Option<Rejection>, findings: &mut Findings) {
+    let (cause, message, next_step) = match rejection {
+        None => (
+            None,
+            "the cluster rejects the user or the password",
+            "correct --user and --password, or ETCDCTL_USER and ETCDCTL_PASSWORD",
+        ),
+        Some(Rejection::PaddedPassword) => (
+            Some(Cause::PaddedPassword),
+            "the cluster rejects the user or the password, which begins or ends with a line break or other white space",
+            "remove that from the password, or from its file",
+        ),
+        Some(Rejection::PasswordlessUser) => (
+            Some(Cause::PasswordlessUser),
+            "the user was created with --no-password, which `etcdctl user passwd` does not change",
+            "pass its certificate with --cert and --key in place of --user, or another user with the role root",
+        ),
+    };
+    findings.add_caused(Code::CredentialsRejected, cause, None, message, next_step);
 }
 
 fn tokens(login: &Login, cluster: &Cluster, findings: &mut Findings) {

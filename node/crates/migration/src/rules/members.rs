@@ -2,9 +2,10 @@
 
 use quorum::MemberId;
 
+use crate::cause::Cause;
 use crate::cluster::{Cluster, Member};
 use crate::finding::{Code, Findings};
-use crate::observed::{Alarm, Failure, Listed, Observed, Status};
+use crate::observed::{Alarm, Failure, Listed, Observed, PeerReply, Status};
 
 /// A voter that lags by this many entries would delay all writes while another one is stopped. It is
 /// the lag at which etcd rejects writes.
@@ -22,7 +23,7 @@ pub(super) fn check(observed: &Observed, cluster: &Cluster, findings: &mut Findi
     for member in &cluster.members {
         match &member.status {
             Some(status) => of_running(member, status, cluster, findings),
-            None => of_silent(&member.listed, observed, findings),
+            None => of_silent(&member.listed, observed, cluster, findings),
         }
         name(&member.listed, observed, cluster, findings);
     }
@@ -40,7 +41,7 @@ pub(super) fn check(observed: &Observed, cluster: &Cluster, findings: &mut Findi
     }
 }
 
-fn of_silent(listed: &Listed, observed: &Observed, findings: &mut Findings) {
+fn of_silent(listed: &Listed, observed: &Observed, cluster: &Cluster, findings: &mut Findings) {
     let id = listed.id;
     if listed.name.is_empty() && listed.client_urls.is_empty() {
         return findings.add(
@@ -67,14 +68,34 @@ fn of_silent(listed: &Listed, observed: &Observed, findings: &mut Findings) {
             }
         }
     }
-    findings.add(
-        Code::MemberUnreachable,
-        Some(id),
-        format!("the member does not answer{}", errors.concat()),
-        format!(
-            "start it, or run `etcdctl member remove {id}`; if it runs, add an endpoint at which this machine reaches it"
+    let cause = cause_of_silence(listed, observed, cluster);
+    let next_step = match cause {
+        Some(Cause::SharedUrl) => {
+            "it has no client URL of its own; pass an endpoint for each member".to_owned()
+        }
+        Some(_) => "it runs; add an endpoint at which this machine reaches it".to_owned(),
+        None => format!(
+            "if it runs, add an endpoint at which this machine reaches it; otherwise start it, or run `etcdctl member remove {id}`"
         ),
-    );
+    };
+    let message = format!("the member does not answer{}", errors.concat());
+    findings.add_caused(Code::MemberUnreachable, cause, Some(id), message, next_step);
+}
+
+/// `None` if the member may be down.
+fn cause_of_silence(listed: &Listed, observed: &Observed, cluster: &Cluster) -> Option<Cause> {
+    let is_shared = |url: &String| {
+        let mut others = cluster.members.iter().map(|member| &member.listed);
+        others.any(|other| other.id != listed.id && other.client_urls.contains(url))
+    };
+    if !listed.client_urls.is_empty() && listed.client_urls.iter().all(is_shared) {
+        return Some(Cause::SharedUrl);
+    }
+    let mut peers = observed.peers.iter().filter(|peer| listed.peer_urls.contains(&peer.url));
+    let has_peer_port = peers.any(|peer| peer.reply == PeerReply::Cluster(cluster.id));
+    let is_connected = cluster.statuses().any(|status| status.connected.contains(&listed.id))
+        && !cluster.statuses().any(|status| status.disconnected.contains(&listed.id));
+    (has_peer_port || is_connected).then_some(Cause::Running)
 }
 
 fn of_running(member: &Member, status: &Status, cluster: &Cluster, findings: &mut Findings) {
@@ -124,8 +145,9 @@ fn name(listed: &Listed, observed: &Observed, cluster: &Cluster, findings: &mut 
     }
     let mut others = cluster.members.iter().map(|member| &member.listed);
     if !name.is_empty() && others.any(|other| other.id != listed.id && other.name == *name) {
-        findings.add(
+        findings.add_caused(
             Code::NameInUse,
+            Cause::RepeatedName,
             Some(listed.id),
             format!("several members have the name {name:?}"),
             "restart them with different values of --name",

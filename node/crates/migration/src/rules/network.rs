@@ -4,6 +4,7 @@ use core::net::IpAddr;
 
 use quorum::MemberId;
 
+use crate::cause::Cause;
 use crate::cluster::{Cluster, Member};
 use crate::finding::{Code, Findings};
 use crate::observed::{Failure, NewMember, Observed, Peer, PeerReply};
@@ -85,11 +86,20 @@ fn peer_url(
     };
     // A member without any answer has its own finding.
     if let Some(error) = error.filter(|_| member.status.is_some()) {
-        findings.add(
+        let cause = is_local(url).then_some(Cause::LocalUrl);
+        let next_step = if cause.is_some() {
+            format!(
+                "this URL is valid only on the member's own machine; let its --listen-peer-urls have an address that others reach, and run `etcdctl member update {id} --peer-urls=URL`"
+            )
+        } else {
+            "run the check where the new member will run; open the route and the port in both directions".to_owned()
+        };
+        findings.add_caused(
             Code::PeerUnreachable,
+            cause,
             Some(id),
             format!("this machine does not reach the member at its peer URL {url}: {error}"),
-            "run the check where the new member will run; open the route and the port in both directions",
+            next_step,
         );
     }
     let new_urls = &observed.new_member.peer_urls;
@@ -118,7 +128,16 @@ fn peer_tls(peer: &Peer, id: MemberId, observed: &Observed, findings: &mut Findi
             "give the member a new key and certificate first, such as ECDSA P-256 or RSA with 2048 bits",
         );
     }
-    if let Some(error) = &peer.untrusted {
+    let is_automatic = peer.not_after_s.is_none() && matches!(peer.reply, PeerReply::Cluster(_));
+    if is_automatic && peer.untrusted.is_some() {
+        findings.add_caused(
+            Code::PeerUntrusted,
+            Cause::AutoTls,
+            member,
+            "the peer port has a certificate of --peer-auto-tls, which no authority has signed, so the new member would not accept it",
+            "start the new member with --peer-auto-tls in place of its peer files; or give the old members certificates of an authority first; or use `quorate migrate mirror`",
+        );
+    } else if let Some(error) = &peer.untrusted {
         findings.add(
             Code::PeerUntrusted,
             member,
@@ -127,6 +146,13 @@ fn peer_tls(peer: &Peer, id: MemberId, observed: &Observed, findings: &mut Findi
         );
     }
     match (&observed.new_member.certificate, &peer.reply) {
+        (None, _) if is_automatic => findings.add_caused(
+            Code::PeerTlsUnchecked,
+            Cause::AutoTls,
+            None,
+            "the peers use --peer-auto-tls, whose certificates no member verifies",
+            "start each new member with --peer-auto-tls too",
+        ),
         (None, _) => findings.add(
             Code::PeerTlsUnchecked,
             None,
@@ -232,8 +258,17 @@ fn is_tls(url: &str) -> bool {
 
 /// Whether a URL means another socket on each machine.
 fn is_local(url: &str) -> bool {
+    is_loopback(url) || host(url).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
+}
+
+pub(super) fn is_loopback(url: &str) -> bool {
+    let host = host(url);
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+/// The host of a URL, without the brackets of an IPv6 address.
+pub(super) fn host(url: &str) -> &str {
     let address = url.split_once("://").map_or(url, |(_, address)| address);
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified())
+    host.trim_matches(['[', ']'])
 }

@@ -11,14 +11,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use client::{Connection, Error};
 use connect::{Cause, Failure, Target, within};
-use migration::{Access, Login, Token};
+use migration::{Access, Login, Rejection, Token};
 use tokio::task::JoinSet;
 
 /// etcd 3.4 has no call for the status of auth.
 const UNIMPLEMENTED: u32 = 12;
 
 /// Returns the first decision of one of the given endpoints. Only they receive the password.
-pub(super) async fn find(target: &Target, timeout: Duration) -> Access {
+pub(super) async fn find(target: &Target, timeout: Duration) -> (Access, Option<Rejection>) {
     let mut attempts = JoinSet::new();
     for endpoint in target.endpoints.clone() {
         let target = target.clone();
@@ -30,14 +30,24 @@ pub(super) async fn find(target: &Target, timeout: Duration) -> Access {
     let mut error = String::new();
     while let Some(Ok(attempt)) = attempts.join_next().await {
         error = match attempt {
-            Ok(access) => return access,
+            Ok(access) => return (access, None),
             Err(failure) => match failure.cause {
-                Cause::LoginRejected | Cause::TokenRejected => return Access::Rejected,
+                Cause::LoginRejected | Cause::TokenRejected => {
+                    return (Access::Rejected, rejection(&failure, target));
+                }
                 _ => format!("{}: {}", failure.endpoint, failure.reason()),
             },
         };
     }
-    Access::Unknown(error)
+    (Access::Unknown(error), None)
+}
+
+fn rejection(failure: &Failure, target: &Target) -> Option<Rejection> {
+    if failure.seen.contains("no password user") {
+        Some(Rejection::PasswordlessUser)
+    } else {
+        target.has_padded_password().then_some(Rejection::PaddedPassword)
+    }
 }
 
 async fn ask(endpoint: &str, target: &Target) -> Result<Access, Error> {

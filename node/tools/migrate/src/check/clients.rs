@@ -89,7 +89,8 @@ fn status(answer: Answer) -> Status {
         is_learner: member.is_learner,
     });
     let peers = answer.connected.into_iter().flatten();
-    let disconnected = peers.filter(|(_, is_connected)| !is_connected);
+    let (connected, disconnected): (Vec<_>, Vec<_>) =
+        peers.partition(|(_, is_connected)| *is_connected);
     Status {
         cluster: answer.cluster,
         member: MemberId(answer.member),
@@ -108,7 +109,8 @@ fn status(answer: Answer) -> Status {
         quota_bytes: answer.quota_bytes,
         alarms: alarms.collect(),
         members: members.collect(),
-        disconnected: disconnected.map(|(id, _)| MemberId(id)).collect(),
+        disconnected: disconnected.into_iter().map(|(id, _)| MemberId(id)).collect(),
+        connected: connected.into_iter().map(|(id, _)| MemberId(id)).collect(),
         ..Status::default()
     }
 }

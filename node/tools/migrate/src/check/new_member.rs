@@ -109,7 +109,7 @@ fn certificate(path: &Path, flags: &Flags) -> Result<NewCertificate> {
     Ok(NewCertificate { not_after_s: leaf.not_after(), authorities_not_after_s, problems })
 }
 
-fn certificates(path: &Path) -> Result<Vec<Certificate>> {
+pub(super) fn certificates(path: &Path) -> Result<Vec<Certificate>> {
     let file = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     let blocks = Pem::parse(&file).blocks.into_iter();
     Ok(blocks.filter_map(|block| Certificate::parse(&block.der).ok()).collect())

@@ -7,10 +7,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use migration::{Access, Disk, Listed, Observed};
 
-use super::access;
 use super::clients::Clients;
 use super::new_member::{self, Prepared};
-use super::peers;
+use super::{access, client_ports, history, peers};
 use crate::Review;
 
 /// Client URLs, and as many peer URLs, that are taken from member lists, which are data from the
@@ -21,6 +20,7 @@ const LISTED_URLS_MAX: usize = 100;
 pub(super) struct Target {
     pub(super) cluster: connect::Target,
     pub(super) new_member: Prepared,
+    pub(super) new_client_port: client_ports::Prepared,
     pub(super) data_dir: Option<PathBuf>,
     pub(super) timeout: Duration,
     pub(super) review: Review,
@@ -33,6 +33,7 @@ pub(super) async fn all(target: Target) -> Result<Observed> {
     let mut observed = Observed {
         now_s: new_member::now_s(),
         new_member: target.new_member.observed,
+        new_client_port: target.new_client_port.observed.clone(),
         ..Observed::default()
     };
     if let Some(path) = target.data_dir {
@@ -44,7 +45,7 @@ pub(super) async fn all(target: Target) -> Result<Observed> {
         if endpoint.contains("://") { endpoint.clone() } else { format!("http://{endpoint}") }
     });
     let given: Vec<String> = given.filter(|url| known.insert(url.clone())).collect();
-    observed.access = access::find(&target.cluster, timeout).await;
+    (observed.access, observed.rejection) = access::find(&target.cluster, timeout).await;
     if matches!(observed.access, Access::Required | Access::Rejected) {
         return Ok(observed);
     }
@@ -60,8 +61,13 @@ pub(super) async fn all(target: Target) -> Result<Observed> {
     let dialer = target.new_member.dialer;
     // Once more, so that the indexes of all members are of one moment.
     let answered = observed.endpoints.iter().filter(|endpoint| endpoint.answer.is_ok());
-    let answered = answered.map(|endpoint| endpoint.url.clone()).collect();
-    let (again, endpoints, peers) = tokio::join!(
+    let answered: Vec<String> = answered.map(|endpoint| endpoint.url.clone()).collect();
+    let first = answered.first().cloned();
+    let given = observed.endpoints.iter().map(|endpoint| &endpoint.url);
+    let all_urls = given.chain(&client_urls).cloned().collect();
+    let (ports, is_compacted, again, endpoints, peers) = tokio::join!(
+        each(all_urls, |url| client_ports::probe(url, target.new_client_port.clone(), timeout)),
+        history::is_compacted(first.as_deref(), &clients.cluster, timeout),
         each(answered, |url| clients.clone().query(url, true)),
         each(client_urls, |url| clients.clone().query(url, false)),
         each(peer_urls, |url| peers::probe(url, dialer.clone(), timeout))
@@ -72,6 +78,12 @@ pub(super) async fn all(target: Target) -> Result<Observed> {
     }
     observed.endpoints.extend(endpoints);
     observed.peers = peers;
+    observed.client_ports = ports;
+    // An answer is proof too, if the probe has run out of time.
+    for (port, endpoint) in observed.client_ports.iter_mut().zip(&observed.endpoints) {
+        port.accepts_plaintext |= endpoint.answer.is_ok() && endpoint.url.starts_with("http://");
+    }
+    observed.is_compacted = is_compacted;
     Ok(observed)
 }
 

@@ -1,6 +1,8 @@
 //! The report for the operator: JSON that fits into the termination message of a container.
 
-use migration::{Access, Code, Observed, Report, Token};
+use std::collections::BTreeMap;
+
+use migration::{Access, Cause, Code, Observed, Report, Token};
 use serde_json::{Value, json};
 
 /// The kubelet keeps 4096 bytes for each container, and 12 KiB for all containers of a Pod.
@@ -8,6 +10,9 @@ const BYTES_MAX: usize = 3000;
 
 /// Of a message, which may quote a member.
 const MESSAGE_CHARS_MAX: usize = 400;
+
+/// Longer settings would leave no room for the blockers; they then have only their finding.
+const SETTINGS_BYTES_MAX: usize = 800;
 
 /// The findings that do not fit are left out, the least severe first.
 pub(super) fn render(report: &Report, observed: &Observed) -> String {
@@ -19,6 +24,10 @@ pub(super) fn render(report: &Report, observed: &Observed) -> String {
         _ => None,
     };
     let token = login.and_then(|login| login.token.as_ref());
+    let mut ports = cluster.into_iter().flat_map(|cluster| migration::ports_of(observed, cluster));
+    let flags = statuses().filter_map(|status| status.flags.as_ref());
+    let settings: BTreeMap<_, _> = flags.flat_map(|flags| &flags.settings).collect();
+    let settings = json!(settings);
     let mut summary = json!({
         "verdict": report.verdict.as_str(),
         "clusterID": cluster.map(|cluster| format!("{:016x}", cluster.id)),
@@ -29,9 +38,13 @@ pub(super) fn render(report: &Report, observed: &Observed) -> String {
         "hasJWT": token.map(|token| matches!(token, Token::Jwt { .. })),
         "databaseBytes": statuses().map(|status| status.database_bytes).max(),
         "quotaBytes": statuses().map(|status| status.quota_bytes).max(),
+        "hasClientTLS": ports.any(|port| port.tls.is_some()),
+        "settings": (settings.to_string().len() <= SETTINGS_BYTES_MAX).then_some(settings),
     });
-    // The operator compares the size with that of its volumes.
-    let findings = report.findings.iter().filter(|finding| finding.code != Code::DiskUnchecked);
+    // The operator compares the size with its volumes and the names with its Services, and starts no
+    // member with the command line of an old one.
+    let omitted = [Code::DiskUnchecked, Code::NamesEnd, Code::FlagRejected, Code::FlagWarning];
+    let findings = report.findings.iter().filter(|finding| !omitted.contains(&finding.code));
     let mut kept = Vec::new();
     for finding in findings {
         let names = cluster.into_iter().flat_map(|cluster| {
@@ -42,6 +55,7 @@ pub(super) fn render(report: &Report, observed: &Observed) -> String {
         kept.push(json!({
             "severity": finding.code.severity().as_str(),
             "code": finding.code.as_str(),
+            "cause": finding.cause.map(Cause::as_str),
             "message": message.chars().take(MESSAGE_CHARS_MAX).collect::<String>(),
             "nextStep": finding.next_step,
         }));
