@@ -581,6 +581,14 @@ spec:
                         maxLength: 63
                         pattern: ^[a-z0-9]([a-z0-9-]*[a-z0-9])?$
                         type: string
+                      unusedNames:
+                        description: 'Names of the source that no client needs after the old members are removed: Services of this namespace, which include the names of their Pods, and hosts. Each may have one *. The migration does not begin while another name would end.'
+                        items:
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        maxItems: 64
+                        type: array
                     required:
                     - endpoints
                     type: object
@@ -4154,6 +4162,9 @@ spec:
                     default: false
                     description: If true, clients may also connect without TLS and without a certificate. Use it while the clients of a running cluster change to TLS.
                     type: boolean
+                  allowWithoutClientCertificate:
+                    description: If true, the port for clients requests no certificate, so every client can connect. With auth, clients then need a password, and it requires auth.rootPasswordSecretName. A change restarts the members one by one.
+                    type: boolean
                   clientSecretName:
                     description: Secret of yours with ca.crt, tls.crt and tls.key for applications.
                     maxLength: 253
@@ -4252,6 +4263,9 @@ spec:
             - message: auth.allowWithoutTLS requires auth.rootPasswordSecretName, because the operator logs in as root
               reason: FieldValueInvalid
               rule: '!has(self.auth.allowWithoutTLS) || !self.auth.allowWithoutTLS || has(self.auth.rootPasswordSecretName)'
+            - message: auth with tls.allowWithoutClientCertificate requires auth.rootPasswordSecretName, because the operator logs in as root
+              reason: FieldValueInvalid
+              rule: '!(self.auth.enabled || has(self.auth.users) && size(self.auth.users) > 0 || has(self.auth.roles) && size(self.auth.roles) > 0) || !has(self.tls.allowWithoutClientCertificate) || !self.tls.allowWithoutClientCertificate || has(self.auth.rootPasswordSecretName)'
             - message: migration allows no replicas 0, and migration.from neither bootstrap.adopt nor bootstrap.restoreFrom
               reason: FieldValueInvalid
               rule: '!has(self.migration) || self.replicas > 0 && (has(self.migration.to) || !self.bootstrap.adopt && !has(self.bootstrap.restoreFrom))'
@@ -4827,6 +4841,9 @@ spec:
                       version: ''
                     description: Settings from which Pods of this revision are created.
                     properties:
+                      allowWithoutClientCertificate:
+                        description: Whether the port for clients requests no certificate.
+                        type: boolean
                       etcdPeerHosts:
                         description: Hosts of etcd members whose certificates the port for members accepts during a migration.
                         items:

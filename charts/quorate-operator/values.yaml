@@ -98,6 +98,9 @@ migration:
   # Hosts of etcd outside a cluster's own namespace to which the operator may connect for spec.migration, such as
   # etcd-*.example.org or 10.1.*. Everyone who may create a cluster can then make it change the members of an etcd there.
   allowedHosts: []
+  # DNS domain of the Kubernetes cluster, if it is not cluster.local. Names of Services that end in it belong to their
+  # namespace.
+  clusterDomain: ""
 
 deletionPolicy:
   # A cluster-scoped ValidatingAdmissionPolicy that rejects the deletion of a QuorateCluster with

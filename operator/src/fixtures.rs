@@ -147,6 +147,7 @@ pub(crate) fn settings() -> Settings {
         member_host: HostTemplate::default(),
         operator_namespace: "quorate-system".to_owned(),
         migration_hosts: Vec::new(),
+        cluster_domain: "cluster.local".to_owned(),
         pod_user: manifests::PodUser::default(),
     }
 }

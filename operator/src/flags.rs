@@ -27,6 +27,9 @@ pub struct Flags {
     /// commas; each may have one *
     #[arg(long = "migration-host", value_name = "PATTERN", value_delimiter = ',')]
     pub migration_hosts: Vec<String>,
+    /// DNS domain of the Kubernetes cluster, by which a migration recognizes full names of Services
+    #[arg(long, value_name = "DOMAIN", default_value = "cluster.local")]
+    pub cluster_domain: String,
     /// Image of clusters that name none, without a tag
     #[arg(long, value_name = "NAME", default_value = "ghcr.io/quorate/quorate")]
     pub image_repository: String,

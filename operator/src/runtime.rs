@@ -50,6 +50,7 @@ pub async fn run(flags: Flags, ended: impl Future<Output = &'static str>) -> any
         image_repository: flags.image_repository.clone(),
         member_host,
         migration_hosts: flags.migration_hosts.clone(),
+        cluster_domain: flags.cluster_domain.trim_matches('.').to_owned(),
         pod_user: PodUser::default(),
         operator_namespace: config.default_namespace.clone(),
     };

@@ -52,6 +52,9 @@ spec:
             {{- range (.Values.migration).allowedHosts }}
             - {{ printf "--migration-host=%s" . | quote }}
             {{- end }}
+            {{- with (.Values.migration).clusterDomain }}
+            - --cluster-domain={{ . }}
+            {{- end }}
             - --log-format={{ .Values.log.format }}
             {{- range .Values.extraArgs }}
             - {{ . | quote }}

@@ -1,6 +1,8 @@
 //! The objects that only a migration needs, and the report of the Pod that checks its source.
 
 pub(crate) mod hosts;
+mod remedies;
+pub(crate) mod surroundings;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,6 +14,7 @@ use kube::ResourceExt as _;
 use manifests::migration::{CHECK_CONTAINER, GENERATION_ANNOTATION, check_pod_name};
 use serde::Deserialize;
 
+use self::surroundings::Surroundings;
 use super::objects::ClusterObjects;
 
 /// An object, or why it cannot be used.
@@ -34,6 +37,9 @@ pub(crate) struct MigrationObjects {
     pub rival: Option<String>,
     /// the operator's `--migration-host`
     pub allowed_hosts: Vec<String>,
+    /// the operator's `--cluster-domain`
+    pub cluster_domain: String,
+    pub surroundings: Surroundings,
 }
 
 /// A Pod as a Service would reach it.
@@ -67,6 +73,11 @@ pub(crate) struct CheckReport {
     pub has_jwt: Option<bool>,
     pub database_bytes: Option<i64>,
     pub quota_bytes: Option<i64>,
+    /// `None` from an image that does not examine the clients
+    #[serde(rename = "hasClientTLS")]
+    pub has_client_tls: Option<bool>,
+    /// the values of flags by their names; `None` if only a finding has them
+    pub settings: Option<BTreeMap<String, String>>,
     pub findings: Vec<Finding>,
 }
 
@@ -75,6 +86,7 @@ pub(crate) struct CheckReport {
 pub(crate) struct Finding {
     pub severity: String,
     pub code: String,
+    cause: Option<String>,
     message: String,
     next_step: String,
 }
@@ -90,22 +102,8 @@ impl CheckReport {
 impl Finding {
     /// The message with the next step, which names the field of the spec in place of a flag.
     pub(crate) fn text(&self) -> String {
-        let next_step = match &*self.code {
-            "no_answer" => {
-                "check spec.migration.from.endpoints, the NetworkPolicies of the source, and with TLS spec.tls"
-            }
-            "credentials_required" | "credentials_rejected" | "root_required" | "access_denied" => {
-                "set spec.auth.enabled, and spec.auth.rootPasswordSecretName and rootPasswordSecretKey to the password of root"
-            }
-            "tokens_jwt" => "spec.auth.jwt must have the key of the source",
-            "peer_unreachable" => "let Pods with the labels of the members reach that port",
-            "peer_untrusted" | "peer_rejects_certificate" | "new_certificate_unfit" => {
-                "set spec.tls to certificates of an authority that the source trusts, with the source's authority in ca.crt"
-            }
-            "peer_tls_unchecked" => "compare spec.tls with the source",
-            "name_in_use" | "peer_url_in_use" => "give this QuorateCluster another name",
-            _ => &self.next_step,
-        };
+        let next_step = remedies::next_step(&self.code, self.cause.as_deref());
+        let next_step = next_step.unwrap_or(&self.next_step);
         format!("{}; {next_step}", self.message)
     }
 }
@@ -114,7 +112,13 @@ impl ClusterObjects {
     /// The URL by which the operator reaches a URL of etcd, if it may.
     pub(crate) fn etcd_url(&self, url: &str) -> Option<String> {
         let namespace = self.cluster.namespace().unwrap_or_default();
-        hosts::for_operator(url, &namespace, &self.migration.allowed_hosts)
+        let migration = &self.migration;
+        hosts::for_operator(url, &namespace, &migration.cluster_domain, &migration.allowed_hosts)
+    }
+
+    /// The next step for a URL to which the operator may not connect.
+    pub(crate) fn etcd_url_hint(&self, url: &str) -> String {
+        hosts::hint(url, &self.cluster.namespace().unwrap_or_default())
     }
 
     /// The Pod that checks the source.

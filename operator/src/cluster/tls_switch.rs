@@ -121,7 +121,17 @@ impl ClusterObjects {
     /// Whether the store may deny requests that have no token of root.
     pub(crate) fn needs_login(&self) -> bool {
         let has_users = self.cluster.auth_status().is_some();
-        self.cluster.root_login().is_some() || has_users && !self.keeps_tls()
+        self.cluster.root_login().is_some() || has_users && !self.identifies_by_certificate()
+    }
+
+    /// Whether each member takes the operator's certificate as a user, also after its next start.
+    fn identifies_by_certificate(&self) -> bool {
+        self.keeps_tls()
+            && self.members.iter().all(|member| {
+                let pod = self.pod(&member.name_any());
+                !member.spec.template.allow_without_client_certificate
+                    && pod.is_none_or(|pod| manifests::identifies_by_certificate(pod))
+            })
     }
 
     /// Whether all members accept TLS, and no change is in progress after which one does not.

@@ -201,7 +201,7 @@ async fn apply_auth(
     }
     // Passwords can be verified only while authentication is enabled.
     if client.status().await?.0 {
-        update_passwords(client, passwords, &mut cache.verified, &mut problems).await?;
+        update_passwords(client, spec, passwords, &mut cache.verified, &mut problems).await?;
     }
 
     let mut until = Instant::now();
@@ -306,6 +306,7 @@ async fn restore_own_user(client: &Client, root_password: Option<&String>) -> Re
 /// Changes only the passwords that differ, because a change ends the logins of its user.
 async fn update_passwords(
     client: &Client,
+    spec: &crd::Auth,
     passwords: BTreeMap<String, String>,
     verified: &mut BTreeMap<String, Option<String>>,
     problems: &mut Vec<String>,
@@ -319,6 +320,11 @@ async fn update_passwords(
             Err(error) if error.is(&api::Error::AuthFailed) => {
                 client.set_password(&user, &password).await?;
             }
+            // The root of a migrated store. It cannot be deleted, and the spec asks for no password.
+            Err(error)
+                if error.is(&api::Error::NoPasswordUser)
+                    && user == ROOT
+                    && spec.root_password_secret_name.is_none() => {}
             Err(error) if error.is(&api::Error::NoPasswordUser) => {
                 problems.push(format!(
                     "the user {user} was created with --no-password and cannot get a password; delete it with etcdctl, and the operator creates it again"

@@ -1,5 +1,7 @@
 //! The actions of a migration that are no membership changes.
 
+use std::sync::Arc;
+
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
@@ -23,7 +25,13 @@ pub(super) async fn start_check(act: &Act<'_>) -> Result<Done, Error> {
 pub(super) async fn delete_check(act: &Act<'_>) -> Result<Done, Error> {
     let pod = act.objects.check_pod();
     match pod.filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
-        Some(pod) => act.delete(Some(pod), &pod.uid().unwrap_or_default()).await,
+        Some(pod) => {
+            // Only the UID counts: the status of a check that fails changes with each restart.
+            let mut pod = pod.as_ref().clone();
+            pod.metadata.resource_version = None;
+            let uid = pod.uid().unwrap_or_default();
+            act.delete(Some(&Arc::new(pod)), &uid).await
+        }
         None => Ok(Done::Yes),
     }
 }

@@ -1,10 +1,15 @@
 //! The planner's input for a migration.
 
+pub(crate) mod findings;
 mod hand_over;
+mod names;
 pub(crate) mod objects;
 mod obstacles;
+mod release;
 mod rival;
 mod services;
+mod settings;
+mod surroundings;
 mod trials;
 
 use crd::{BackupPhase, MigrationGoal, MigrationStage};
@@ -40,6 +45,9 @@ pub(super) fn migration(
     let hand_over = hand_over::observe(&objects.cluster, responses);
     obstacles.extend(hand_over.unfit.clone());
     obstacles.extend(objects.migration.refusals.iter().cloned());
+    if let Some(list) = &responses.member_list {
+        obstacles.extend(findings::obstacles(objects, &list.members));
+    }
     let etcd = etcd_members(objects, spec);
     Ok(Some(Migration {
         to: if spec.from.is_some() { Side::Own } else { Side::Etcd },
@@ -124,7 +132,9 @@ fn obstacles(
             let mut found = obstacles::of_source(objects, &report, &list.members);
             let is_silent = |id| !responses.by_member.contains_key(&etcd_key(id));
             let silent = list.members.iter().filter(|member| is_silent(member.id));
-            found.extend(silent.map(obstacles::of_silent_member));
+            found.extend(
+                silent.map(|member| obstacles::of_silent_member(objects, member, &list.members)),
+            );
             found
         }
         (Some(report), None) if objects.awaits_source() && report.has_passed() => {
@@ -158,8 +168,13 @@ fn check(objects: &ClusterObjects, responses: &MemberResponses) -> Check {
     };
     let Some(report) = objects.check_report() else {
         let message = run.message.as_deref().unwrap_or_default().trim();
+        let next_step = if message.contains("unexpected argument") {
+            "the image is older than the operator; raise spec.version".to_owned()
+        } else {
+            format!("see `kubectl logs {name}`")
+        };
         return Check::Failed(format!(
-            "the check has ended with exit code {} and no report: {message}; see `kubectl logs {name}`",
+            "the check has ended with exit code {} and no report: {message}; {next_step}",
             run.exit_code
         ));
     };

@@ -10,6 +10,7 @@ use super::messages::bounded;
 use super::waiting::Refused;
 use crate::cluster::reconciliation::Reconciliation;
 use crate::cluster::records::stored;
+use crate::observe::migration::findings;
 use crate::observe::migration::objects::backup_name;
 
 /// A lower lag is shown as 0, because it changes with every write of a client.
@@ -44,10 +45,8 @@ pub(super) fn migration_status(
     }
     new.backup_name = backup_name(&objects.cluster);
     let obstacles = progress.obstacles.iter().map(|obstacle| format!("blocker: {obstacle}"));
-    let findings = objects.check_report().map(|report| report.findings);
     if objects.awaits_source() || objects.cluster.migration_source().is_none() {
-        let findings = findings.into_iter().flatten();
-        let findings = findings.map(|finding| format!("{}: {}", finding.severity, finding.text()));
+        let findings = findings::of_source(objects);
         new.findings = obstacles.chain(findings).take(FINDINGS_MAX).map(bounded).collect();
     }
     let blocks = || plan.waiting.iter().filter(|reason| !reason.is_note());

@@ -76,6 +76,9 @@ spec:
               template:
                 description: Part of the cluster's spec from which the Pod is created, as of the operator's last update of this member. If it changes, the operator replaces the Pod when that is safe.
                 properties:
+                  allowWithoutClientCertificate:
+                    description: Whether the port for clients requests no certificate.
+                    type: boolean
                   etcdPeerHosts:
                     description: Hosts of etcd members whose certificates the port for members accepts during a migration.
                     items:

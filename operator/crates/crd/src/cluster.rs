@@ -77,6 +77,9 @@ const MIGRATION_IS_OVER: &str = "has(oldSelf.status) && has(oldSelf.status.migra
     validation = Rule::new("!has(self.auth.allowWithoutTLS) || !self.auth.allowWithoutTLS || has(self.auth.rootPasswordSecretName)")
         .message("auth.allowWithoutTLS requires auth.rootPasswordSecretName, because the operator logs in as root")
         .reason(Reason::FieldValueInvalid),
+    validation = Rule::new(format!("!({USES_AUTH}) || !has(self.tls.allowWithoutClientCertificate) || !self.tls.allowWithoutClientCertificate || has(self.auth.rootPasswordSecretName)"))
+        .message("auth with tls.allowWithoutClientCertificate requires auth.rootPasswordSecretName, because the operator logs in as root")
+        .reason(Reason::FieldValueInvalid),
     validation = Rule::new("!has(self.migration) || self.replicas > 0 && (has(self.migration.to) || !self.bootstrap.adopt && !has(self.bootstrap.restoreFrom))")
         .message("migration allows no replicas 0, and migration.from neither bootstrap.adopt nor bootstrap.restoreFrom")
         .reason(Reason::FieldValueInvalid),
@@ -238,11 +241,14 @@ impl QuorateCluster {
     }
 
     /// The Secret and the key with the password of root, if the operator and the Pods of backups have
-    /// no certificate of a user: without TLS, and until the users of a source were extended.
+    /// no certificate of a user: without TLS, if the members request none, and until the users of a
+    /// source were extended.
     pub fn root_login(&self) -> Option<(&str, &str)> {
         let auth = &self.spec.auth;
         let has_users = self.auth_status().is_some_and(|auth| auth.observed_generation.is_some());
-        let logs_in = auth.allow_without_tls || self.migration_source().is_some() && !has_users;
+        let logs_in = auth.allow_without_tls
+            || self.spec.tls.allow_without_client_certificate
+            || self.migration_source().is_some() && !has_users;
         let name = auth.root_password_secret_name.as_deref();
         Some((name.filter(|_| logs_in)?, auth.root_password_key()))
     }
@@ -416,6 +422,10 @@ pub struct Tls {
     /// If true, clients may also connect without TLS and without a certificate. Use it while the clients of a running cluster change to TLS.
     #[serde(default)]
     pub allow_plaintext: bool,
+
+    /// If true, the port for clients requests no certificate, so every client can connect. With auth, clients then need a password, and it requires auth.rootPasswordSecretName. A change restarts the members one by one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_without_client_certificate: bool,
 
     /// Lifetime of certificates, such as 90d or 2160h. They are renewed after two thirds of it, without a restart. Use at least 30m: with less, a kubelet may update the mounted files too late, and new connections fail. Shorter values are for tests. With issuerRef, the operator requests at least 1h, the minimum of cert-manager.
     #[serde(default)]

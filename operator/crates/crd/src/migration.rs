@@ -71,6 +71,11 @@ pub struct MigrationSource {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63), regex(pattern = LABEL))]
     pub stateful_set_name: Option<String>,
+
+    /// Names of the source that no client needs after the old members are removed: Services of this namespace, which include the names of their Pods, and hosts. Each may have one *. The migration does not begin while another name would end.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 253)))]
+    pub unused_names: Vec<String>,
 }
 
 /// The etcd members that take a cluster over.

@@ -42,6 +42,10 @@ pub struct MemberTemplate {
     #[serde(default)]
     pub transport: Transport,
 
+    /// Whether the port for clients requests no certificate.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_without_client_certificate: bool,
+
     /// The key with which tokens are signed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jwt: Option<crate::Jwt>,

@@ -1,6 +1,8 @@
 //! The objects of a migration: the Pod that checks the source, the backup, and the changes of the
 //! source's Services.
 
+mod client_port;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -86,6 +88,7 @@ pub fn check_pod(cluster: &QuorateCluster, settings: &Settings) -> Pod {
             format!("--peer-cert-file={TLS_PATH}/tls.crt"),
             format!("--peer-key-file={TLS_PATH}/tls.key"),
         ]);
+        arguments.extend(client_port::flags(cluster, settings));
     }
     if let Some((secret, key)) = login(cluster) {
         arguments.push("--user=root".to_owned());

@@ -88,6 +88,8 @@ pub struct Settings {
     pub operator_namespace: String,
     /// Patterns for the hosts of etcd outside the namespace of a cluster that a migration may have.
     pub migration_hosts: Vec<String>,
+    /// The DNS domain of the Kubernetes cluster, such as `cluster.local`.
+    pub cluster_domain: String,
     pub pod_user: PodUser,
 }
 
@@ -427,7 +429,7 @@ fn arguments(
         feature_gates(&member.spec.template.options),
     ];
     if transport.has_tls() {
-        arguments.extend(certificates(cluster, &member.spec.template.etcd_peer_hosts));
+        arguments.extend(certificates(cluster, &member.spec.template));
     }
     arguments.extend(member.spec.template.jwt.as_ref().map(auth_token));
     let held = member.spec.template.held_version.iter();
@@ -463,23 +465,41 @@ fn feature_gates(options: &Options) -> String {
 }
 
 /// Both ports use one certificate, and the members read its files again when they are replaced.
-fn certificates(cluster: &QuorateCluster, etcd_hosts: &[String]) -> Vec<String> {
-    let port = |prefix: &str| {
+fn certificates(cluster: &QuorateCluster, template: &MemberTemplate) -> Vec<String> {
+    let own = |prefix: &str| {
         [
             format!("--{prefix}cert-file={TLS_PATH}/tls.crt"),
             format!("--{prefix}key-file={TLS_PATH}/tls.key"),
-            format!("--{prefix}trusted-ca-file={TLS_PATH}/ca.crt"),
-            format!("--{prefix}client-cert-auth=true"),
         ]
     };
-    let mut flags = port("").to_vec();
-    flags.extend(port("peer-"));
+    let mut flags = own("").to_vec();
+    if !template.allow_without_client_certificate {
+        flags.extend(require_certificates(""));
+    }
+    flags.extend(own("peer-"));
+    flags.extend(require_certificates("peer-"));
     // Clients have certificates of the same authority. Only the members' certificate has this name.
-    let names = [&[peer_name(cluster)], etcd_hosts].concat().join(",");
+    let names = [&[peer_name(cluster)], &template.etcd_peer_hosts[..]].concat().join(",");
     flags.push(format!("--peer-cert-allowed-hostname={names}"));
     // The certificate has the names of all members, but not the addresses of their Pods.
     flags.push("--peer-skip-client-san-verification=true".to_owned());
     flags
+}
+
+/// Each of the two flags makes a port require a certificate; the second makes its name a user.
+pub(crate) fn require_certificates(prefix: &str) -> [String; 2] {
+    [
+        format!("--{prefix}trusted-ca-file={TLS_PATH}/ca.crt"),
+        format!("--{prefix}client-cert-auth=true"),
+    ]
+}
+
+/// Whether the member in this Pod takes the name in a client's certificate as its user.
+pub fn identifies_by_certificate(pod: &Pod) -> bool {
+    let [_, flag] = require_certificates("");
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let own = containers.filter(|container| container.name == CONTAINER);
+    own.flat_map(|container| container.args.iter().flatten()).any(|argument| *argument == flag)
 }
 
 /// The peer URL with which a member was added. Its scheme may differ from that of a later template.

@@ -36,10 +36,19 @@ pub fn template(cluster: &QuorateCluster, transport: Transport) -> MemberTemplat
             set_owner: spec.storage.set_owner,
         },
         transport,
+        allow_without_client_certificate: transport.has_tls() && omits_client_certificates(cluster),
         jwt: spec.auth.jwt.clone(),
         held_version: cluster.migration_status().and_then(|status| status.held_version.clone()),
         etcd_peer_hosts: etcd_peers.into_iter().map(str::to_owned).collect(),
     }
+}
+
+/// The operator needs its certificate until the store has the password with which it logs in.
+fn omits_client_certificates(cluster: &QuorateCluster) -> bool {
+    let target = cluster.status.as_ref().and_then(|status| status.target.as_ref());
+    let has_begun = target.is_some_and(|target| target.template.allow_without_client_certificate);
+    let may_lack_password = cluster.auth_status().is_some() && cluster.is_auth_pending();
+    cluster.spec.tls.allow_without_client_certificate && (has_begun || !may_lack_password)
 }
 
 /// The revision of a template, 12 hexadecimal digits.
@@ -179,6 +188,22 @@ mod tests {
         seen.dedup();
         assert_eq!(seen.len(), all);
         assert!(seen.iter().all(|revision| revision.len() == DIGITS));
+    }
+
+    #[test]
+    fn members_request_certificates_until_the_store_has_the_password_of_the_spec() {
+        let omits = |transport, status: Value| {
+            let tls = json!({"enabled": true, "allowWithoutClientCertificate": true});
+            let spec = json!({"version": "0.1.0", "storage": {"size": "1Gi"}, "tls": tls});
+            let mut cluster = QuorateCluster::new("q", serde_json::from_value(spec).unwrap());
+            cluster.metadata.generation = Some(2);
+            cluster.status = serde_json::from_value(status).unwrap();
+            template(&cluster, transport).allow_without_client_certificate
+        };
+        assert!(omits(Transport::Tls, Value::Null));
+        assert!(!omits(Transport::Plain, Value::Null));
+        assert!(!omits(Transport::Tls, json!({"auth": {"observedGeneration": 1}})));
+        assert!(omits(Transport::Tls, json!({"auth": {"observedGeneration": 2}})));
     }
 
     #[test]

@@ -60,6 +60,7 @@ fn settings(host: &str) -> Settings {
         member_host: HostTemplate::parse(host).expect("a template"),
         operator_namespace: "quorate-system".to_owned(),
         migration_hosts: Vec::new(),
+        cluster_domain: "cluster.local".to_owned(),
         pod_user: manifests::PodUser::default(),
     }
 }

@@ -7,13 +7,14 @@ use std::net::IpAddr;
 
 use crd::url_host;
 
-/// The next step for a URL that is not allowed.
-pub(crate) const HINT: &str = "a host outside the cluster's namespace must be in migration.allowedHosts \
-    of the operator's chart";
-
 /// The URL that leads the operator to where `url` leads a Pod of `namespace`; `None` if the operator
-/// may not connect there. A pattern in `allowed` may have one `*`.
-pub(crate) fn for_operator(url: &str, namespace: &str, allowed: &[String]) -> Option<String> {
+/// may not connect there. `domain` is that of the Kubernetes cluster, and `allowed` has patterns.
+pub(crate) fn for_operator(
+    url: &str,
+    namespace: &str,
+    domain: &str,
+    allowed: &[String],
+) -> Option<String> {
     let host = url_host(url);
     let (scheme, address) = url.split_once("://")?;
     let is_valid = |letter: char| letter.is_ascii_alphanumeric() || "-_.:[]".contains(letter);
@@ -21,17 +22,14 @@ pub(crate) fn for_operator(url: &str, namespace: &str, allowed: &[String]) -> Op
         return None;
     }
     let is_address = host.parse::<IpAddr>().is_ok() || host == "localhost";
-    let is_allowed = allowed.iter().any(|pattern| match pattern.split_once('*') {
-        Some((start, end)) => host.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
-        None => pattern == host,
-    });
+    let is_allowed = allowed.iter().any(|pattern| matches(pattern, host));
+    let is_full_name = domain_of(host, namespace) == Some(domain);
     let labels: Vec<&str> = host.trim_end_matches('.').split('.').collect();
     let suffix = match labels[..] {
         _ if is_address => return is_allowed.then(|| url.to_owned()),
         [_] => format!(".{namespace}.svc"),
-        [.., _, label, "svc"] | [.., _, label, "svc", "cluster", "local"] if label == namespace => {
-            String::new()
-        }
+        _ if is_full_name => String::new(),
+        [.., _, label, "svc"] if label == namespace => String::new(),
         [.., label] if label == namespace => ".svc".to_owned(),
         _ if is_allowed => String::new(),
         [_, _] => format!(".{namespace}.svc"),
@@ -39,6 +37,33 @@ pub(crate) fn for_operator(url: &str, namespace: &str, allowed: &[String]) -> Op
     };
     let address = address.replacen(host, &format!("{host}{suffix}"), 1);
     Some(format!("{scheme}://{address}"))
+}
+
+/// The next step for a URL that is not allowed.
+pub(crate) fn hint(url: &str, namespace: &str) -> String {
+    match domain_of(url_host(url), namespace) {
+        Some(domain) => format!(
+            "if {domain} is the DNS domain of this Kubernetes cluster, it must be \
+             migration.clusterDomain of the operator's chart"
+        ),
+        None => "a host outside the cluster's namespace must be in migration.allowedHosts of the \
+                 operator's chart"
+            .to_owned(),
+    }
+}
+
+/// Whether a name matches a pattern, which may have one `*`.
+pub(crate) fn matches(pattern: &str, name: &str) -> bool {
+    match pattern.split_once('*') {
+        Some((start, end)) => name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+        None => pattern == name,
+    }
+}
+
+/// What follows `.NAMESPACE.svc.` in a host.
+fn domain_of<'a>(host: &'a str, namespace: &str) -> Option<&'a str> {
+    let (_, domain) = host.trim_end_matches('.').split_once(&format!(".{namespace}.svc."))?;
+    Some(domain)
 }
 
 /// Whether the URL is that of a Service, or of one of its Pods, in another namespace.
@@ -74,12 +99,22 @@ mod tests {
             ("localhost", None),
         ] {
             let url = |host| format!("http://{host}:2379");
-            let found = for_operator(&url(host), "n", &allowed);
+            let found = for_operator(&url(host), "n", "cluster.local", &allowed);
             assert_eq!(found, expected.map(url), "{host}");
         }
-        assert_eq!(for_operator("http://a.n.svc:1@b", "n", &[]), None);
+        assert_eq!(for_operator("http://a.n.svc:1@b", "n", "cluster.local", &[]), None);
         let is_other = |host| is_in_other_namespace(&format!("http://{host}:2380"), "n");
         assert!(is_other("a.b.other.svc.cluster.local") && is_other("a.other.svc"));
         assert!(!is_other("a.b.n.svc") && !is_other("a.svc") && !is_other("10.1.2.3"));
+    }
+
+    #[test]
+    fn a_full_name_is_in_the_namespace_only_with_the_domain_of_the_operator() {
+        let url = "http://etcd-0.etcd.n.svc.k8s.example:2379";
+        assert_eq!(for_operator(url, "n", "k8s.example", &[]).as_deref(), Some(url));
+        assert_eq!(for_operator(url, "other", "k8s.example", &[]), None);
+        assert_eq!(for_operator(url, "n", "cluster.local", &[]), None);
+        assert!(hint(url, "n").contains("if k8s.example is the DNS domain"));
+        assert!(hint(url, "other").contains("allowedHosts"));
     }
 }

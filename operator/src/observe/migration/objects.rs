@@ -10,6 +10,7 @@ use kube::api::ListParams;
 use manifests::migration::{former_address, former_selector_text};
 
 use super::rival::rival;
+use super::surroundings::read_surroundings;
 use super::trials::try_later_steps;
 use crate::cluster::migration::{Endpoint, Found, MigrationObjects, Scale};
 use crate::cluster::objects::ClusterObjects;
@@ -68,6 +69,8 @@ pub(crate) async fn read_migration(
         backup,
         rival: None,
         allowed_hosts: scope.context.settings.migration_hosts.clone(),
+        cluster_domain: scope.context.settings.cluster_domain.clone(),
+        surroundings: read_surroundings(scope, objects).await,
     };
     if !objects.has_lost_migration() {
         found.refusals = try_later_steps(scope, cluster, &found).await;
@@ -84,7 +87,7 @@ pub(crate) fn backup_name(cluster: &QuorateCluster) -> Option<String> {
     Some(manifests::migration::backup_name(cluster, generation))
 }
 
-async fn read<T>(
+pub(super) async fn read<T>(
     kind: &str,
     name: &str,
     request: impl Future<Output = kube::Result<T>>,

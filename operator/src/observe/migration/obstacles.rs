@@ -90,8 +90,13 @@ pub(super) fn of_source(
         "the source runs in another namespace, so no Service of this one selects it; correct \
          spec.migration.from.endpoints, or remove spec.migration.services",
     );
+    add(
+        report.has_client_tls == Some(true) && !spec.tls.enabled,
+        "clients can connect to the source with TLS, which the members would not serve; set spec.tls \
+         to certificates of the authority that they trust",
+    );
     let services = spec.migration.iter().flat_map(|migration| &migration.services);
-    for service in services.filter(|_| spec.tls.enabled) {
+    for service in services.filter(|_| spec.tls.enabled && report.has_client_tls != Some(false)) {
         let mut names = spec.tls.extra_names.iter();
         add(
             !names.any(|name| name.split('.').next() == Some(service)),
@@ -139,13 +144,27 @@ pub(super) fn of_service(objects: &ClusterObjects, service: &Service) -> Result<
     ))
 }
 
-pub(super) fn of_silent_member(member: &pb::Member) -> String {
+/// For a member of the list `all` that does not answer the operator.
+pub(super) fn of_silent_member(
+    objects: &ClusterObjects,
+    member: &pb::Member,
+    all: &[pb::Member],
+) -> String {
+    let is_own = |url: &&String| {
+        all.iter().all(|other| other.id == member.id || !other.client_urls.contains(url))
+    };
+    let own: Vec<&String> = member.client_urls.iter().filter(is_own).collect();
+    let next_step = match own.first() {
+        None => "list an endpoint for each member in spec.migration.from.endpoints".to_owned(),
+        Some(first) if own.iter().all(|url| objects.etcd_url(url).is_none()) => {
+            objects.etcd_url_hint(first)
+        }
+        Some(_) => "check that it runs and that NetworkPolicies admit the operator".to_owned(),
+    };
     format!(
-        "the operator does not reach the member {} at {}; check that it runs and that \
-         NetworkPolicies admit the operator; {}",
+        "the operator does not reach the member {} at {}; {next_step}",
         member.name,
         member.client_urls.join(", "),
-        hosts::HINT
     )
 }
 
@@ -154,7 +173,9 @@ pub(super) fn of_hosts<'a>(
     urls: impl Iterator<Item = &'a String>,
 ) -> Vec<String> {
     let refused = urls.filter(|url| objects.etcd_url(url).is_none());
-    let text = |url| format!("the operator may not connect to {url}: {}", hosts::HINT);
+    let text = |url: &String| {
+        format!("the operator may not connect to {url}: {}", objects.etcd_url_hint(url))
+    };
     refused.map(text).collect()
 }
 
@@ -268,6 +289,9 @@ mod tests {
         assert_eq!(obstacles(&json!({}), &fits(), "etcd-0", plain), [""; 0]);
         let tls = json!({"tls": {"enabled": true, "extraNames": ["etcd.n.svc"]}});
         assert_eq!(obstacles(&tls, &fits(), "etcd-0", secure), [""; 0]);
+        let clients = |has_tls| CheckReport { has_client_tls: Some(has_tls), ..fits() };
+        let unnamed = json!({"tls": {"enabled": true, "allowPlaintext": true}});
+        assert_eq!(obstacles(&unnamed, &clients(false), "etcd-0", secure), [""; 0]);
         let jwt = json!({"auth": {"jwt": {"secretName": "a", "secretKey": "b"}}});
         let tokens = |has_jwt| CheckReport { has_jwt: Some(has_jwt), ..fits() };
         let none = json!({});
@@ -281,6 +305,7 @@ mod tests {
             (&none, CheckReport { database_bytes: Some(1 << 30), ..fits() }, "etcd-0", plain, "storage.size"),
             (&none, fits(), "a-7", plain, "other names"),
             (&none, fits(), "etcd-0", secure, "set spec.tls to"),
+            (&none, clients(true), "etcd-0", plain, "would not serve"),
             (&tls, fits(), "etcd-0", plain, "allowPlaintext"),
             (&json!({"tls": {"enabled": true}}), fits(), "etcd-0", secure, "extraNames"),
             (&none, fits(), "b-0", "http://b-0.b-peers.other.svc:2380", "another QuorateCluster"),

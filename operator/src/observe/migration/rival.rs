@@ -63,7 +63,10 @@ fn may_share_source(
         let members = cluster.migration_record().into_iter().flat_map(|record| &record.members);
         let urls = endpoints.chain(members.flat_map(|member| &member.client_urls));
         let namespace = cluster.namespace().unwrap_or_default();
-        urls.filter_map(|url| hosts::for_operator(url, &namespace, &found.allowed_hosts)).collect()
+        urls.filter_map(|url| {
+            hosts::for_operator(url, &namespace, &found.cluster_domain, &found.allowed_hosts)
+        })
+        .collect()
     };
     let reached = addresses(own);
     other.namespace() == own.namespace() || addresses(other).iter().any(|url| reached.contains(url))

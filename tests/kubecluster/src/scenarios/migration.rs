@@ -42,7 +42,7 @@ pub(super) fn migrate_from_etcd(test: &TestCluster) -> Result<String> {
         "jwt": {"secretName": "etcd-jwt-token", "secretKey": "jwt-token.pem", "ttl": "10m"},
     });
     spec["migration"] = json!({
-        "from": {"endpoints": ["http://etcd:2379"], "statefulSetName": "etcd"},
+        "from": {"endpoints": ["http://etcd:2379"], "statefulSetName": "etcd", "unusedNames": ["etcd-headless"]},
         "services": ["etcd"],
         "backup": {"volume": {"claimName": "backups"}},
     });

@@ -2,7 +2,9 @@
 //! step, and with bad input. `QUORATE_MIGRATION_MB` sets the size.
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
+mod clients;
 mod guards;
+mod subchart;
 mod walk;
 
 use std::io::Write as _;
@@ -58,7 +60,7 @@ fn joining(cluster: &Cluster, source: &Source, until: &str) -> Value {
             spec["auth"]["jwt"] =
                 json!({"secretName": "etcd-jwt-token", "secretKey": "jwt-token.pem", "ttl": "20s"});
         }
-        Access::Tls => {
+        Access::Tls | Access::TlsWithoutCertificates => {
             issue(cluster, source, Duration::from_secs(90 * 24 * 3600));
             spec["tls"] = json!({"enabled": true, "extraNames": ["etcd.default.svc"], "serverSecretName": "members",
                 "clientSecretName": "clients", "operatorSecretName": "operator"});
@@ -513,7 +515,7 @@ fn a_second_migration_and_a_new_member_of_the_source_are_reported() {
     // Both pass their checks before either has a member.
     let spec = with(
         joining(&cluster, &source, "Joined"),
-        &json!({"replicas": 1, "migration": {"services": []}}),
+        &json!({"replicas": 1, "migration": {"services": [], "from": {"unusedNames": ["etcd"]}}}),
     );
     for name in ["q", "r"] {
         cluster.name = name.to_owned();
@@ -559,7 +561,10 @@ fn certificates_that_expire_halfway_stop_the_migration_until_they_are_renewed() 
     let issued = Instant::now();
     let start = || Operator::start(cluster.world(), &Options::of(&cluster.ns.name));
     let operator = start();
-    cluster.apply(&with(spec, &json!({"migration": {"services": []}})));
+    cluster.apply(&with(
+        spec,
+        &json!({"migration": {"services": [], "from": {"unusedNames": ["etcd"]}}}),
+    ));
     until_phase(&cluster, "Joined");
     cluster.until("the expiry", PATIENCE, |_| issued.elapsed() > lifetime);
     // Open connections outlast their certificates.

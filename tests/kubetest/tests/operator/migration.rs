@@ -83,6 +83,9 @@ fn a_release_of_bitnami_moves_with_the_commands_of_the_page() {
     // The page creates its own.
     cluster.kubectl(&["delete", "pvc", "backups"]);
 
+    let mut blocks = testkit::pages::blocks_of("migrate-helm.md", "sh").into_iter();
+    let copies = blocks.find(|block| block.heading == "Copy the Secrets").unwrap();
+    page.shell(&copies.text.replace("shop-etcd", "etcd"));
     let shown = page.run("Dry run");
     assert!(shown.contains("Checked") && shown.contains(". stop and remove etcd-0"), "{shown}");
     assert_eq!(source.member_names(), ["etcd-0"]);
@@ -135,7 +138,7 @@ fn a_release_of_bitnami_moves_with_the_commands_of_the_page() {
 
     // The operator logs in with the old password to set the new one.
     let secret = json!({"stringData": {"etcd-root-password": "other"}}).to_string();
-    cluster.kubectl(&["patch", "secret", "etcd", "-p", &secret]);
+    cluster.kubectl(&["patch", "secret", "store-root", "-p", &secret]);
     cluster.patch(&json!({"auth": {"roles": [{"name": "reader"}]}}));
     cluster.until_ready(1, STEP);
     let as_root = |password: &str| {

@@ -79,6 +79,7 @@ mod tests {
             member_host: HostTemplate::parse("{loopback}").unwrap(),
             operator_namespace: String::new(),
             migration_hosts: Vec::new(),
+            cluster_domain: "cluster.local".to_owned(),
             pod_user: PodUser::default(),
         };
         let spec = parse(json!({"version": "0.1.0", "storage": {"size": "1Gi"}}));

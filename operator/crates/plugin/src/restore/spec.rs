@@ -131,7 +131,7 @@ mod tests {
             loadBalancerClass loadBalancerSourceRanges type",
         ),
         ("storage", "annotations className expansion labels retention setOwner size type"),
-        ("tls", "allowPlaintext duration enabled extraNames"),
+        ("tls", "allowPlaintext allowWithoutClientCertificate duration enabled extraNames"),
     ];
 
     #[test]

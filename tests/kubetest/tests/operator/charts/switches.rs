@@ -116,6 +116,13 @@ const OPERATOR: &[Switch] = &[
         r#"["--migration-host=10.1.*"]"#,
     ),
     (
+        "migration.clusterDomain=k8s.example",
+        &[],
+        "Deployment",
+        "CONTAINER/args/5",
+        r#"["--cluster-domain=k8s.example"]"#,
+    ),
+    (
         "extraArgs={--concurrency=2}",
         &[],
         "Deployment",

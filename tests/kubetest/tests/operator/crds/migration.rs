@@ -27,10 +27,15 @@ pub(super) fn creation_rules() -> Vec<CreationRule> {
             json!({"enabled": true, "allowWithoutTLS": true, "rootPasswordSecretName": name});
         json!({"spec": {"auth": auth}})
     };
+    let anonymous = |name: Value| {
+        let tls = json!({"enabled": true, "allowWithoutClientCertificate": true});
+        json!({"spec": {"tls": tls, "auth": {"enabled": true, "rootPasswordSecretName": name}}})
+    };
     let spec = |value: Value| with(from(), &json!({"spec": value}));
     #[rustfmt::skip]
     let rules = [
         ("auth.allowWithoutTLS requires auth.rootPasswordSecretName", auth(json!("a")), auth(Value::Null)),
+        ("auth with tls.allowWithoutClientCertificate requires", anonymous(json!("a")), anonymous(Value::Null)),
         ("set either migration.from or migration.to", to(), with(from(), &to())),
         ("migration allows no replicas 0", from(), spec(json!({"replicas": 0}))),
         ("migration allows no replicas 0", from(), spec(json!({"bootstrap": {"adopt": true}}))),

@@ -23,6 +23,7 @@ use testkit::{Etcdctl, Kind, Member, eventually, initial_cluster, ports, tool};
 use super::PATIENCE;
 use super::clients::{Clients, Dialer, Load};
 use crate::cluster::Cluster;
+use crate::tls::secret;
 use crate::world::{World, workspace};
 
 pub(crate) const PASSWORD: &str = "s3cret";
@@ -34,6 +35,8 @@ pub(crate) enum Access {
     Bitnami,
     /// Certificates for clients and peers, and a root password with simple tokens.
     Tls,
+    /// The same, but clients need no certificate, and the tokens are JSON Web Tokens.
+    TlsWithoutCertificates,
 }
 
 pub(crate) struct Source {
@@ -52,6 +55,8 @@ pub(crate) struct Pods {
     pub is_manual: bool,
     /// The processes have no Pods.
     pub is_outside: bool,
+    /// A Pod that stops removes its own member first, as up to version 10 of Bitnami's chart.
+    pub has_pre_stop: bool,
     pub clients: Option<Arc<Clients>>,
     /// How often a removed member has added itself again.
     pub returns: usize,
@@ -66,7 +71,7 @@ pub(crate) struct Pods {
 }
 
 impl Source {
-    /// Starts the members, and creates the objects of a release with the name `etcd`.
+    /// Starts the members, and creates the objects of a release with the name `etcd`, unless Helm has.
     pub(crate) fn start(
         cluster: &Cluster,
         program: &str,
@@ -97,6 +102,7 @@ impl Source {
             members: Vec::new(),
             is_manual: false,
             is_outside: false,
+            has_pre_stop: false,
             clients: None,
             returns: 0,
             selected: Arc::default(),
@@ -104,7 +110,7 @@ impl Source {
                 .unwrap_or_else(|| panic!("{program} is missing; run `make tools`")),
             dir,
             host,
-            scheme: if access == Access::Tls { "https" } else { "http" },
+            scheme: if matches!(access, Access::Open | Access::Bitnami) { "http" } else { "https" },
             // Each member that joins needs a snapshot.
             flags: ["--bcrypt-cost=4", "--snapshot-count=500"].map(str::to_owned).into(),
             etcdctl_flags: vec![
@@ -113,12 +119,28 @@ impl Source {
             ],
         };
         let mut dialer = Dialer::default();
-        let key = workspace().join("node/crates/jwt/testdata/rsa.pem");
+        let mut key = workspace().join("node/crates/jwt/testdata/rsa.pem");
+        let is_installed =
+            cluster.kubectl(&["get", "secrets", "-l", "owner=helm"]).contains("helm");
+        if is_installed {
+            key = pods.dir.join("jwt-token.pem");
+            std::fs::write(&key, secret(cluster, "etcd-jwt-token", "jwt-token.pem")).unwrap();
+        }
+        let has_jwt = matches!(access, Access::Bitnami | Access::TlsWithoutCertificates);
+        if has_jwt {
+            let token = format!("jwt,priv-key={},sign-method=RS256,ttl=1h", key.display());
+            pods.flags.push(format!("--auth-token={token}"));
+        }
         match access {
-            Access::Open => {}
-            Access::Bitnami => {
-                let token = format!("jwt,priv-key={},sign-method=RS256,ttl=1h", key.display());
-                pods.flags.push(format!("--auth-token={token}"));
+            Access::Open | Access::Bitnami => {}
+            Access::TlsWithoutCertificates => {
+                let mut flags = authority.mutual_tls_flags(&authority.issue(&Request::default()));
+                flags
+                    .retain(|flag| !flag.starts_with("--trusted") && !flag.starts_with("--client"));
+                pods.flags.extend(flags);
+                pods.etcdctl_flags.push(("--cacert", authority.cert().to_owned()));
+                let ca = Some(PathBuf::from(authority.cert()));
+                dialer.security = client::Security::new(ca, None, None, false).unwrap();
             }
             Access::Tls => {
                 let files = authority.issue(&Request::default());
@@ -145,7 +167,7 @@ impl Source {
             etcdctl.ok(&["user", "grant-role", "root", "root"]);
             etcdctl.ok(&["auth", "enable"]);
         }
-        if access == Access::Bitnami {
+        if has_jwt {
             pods.etcdctl_flags.push(("--user", format!("root:{PASSWORD}")));
             let name = "root".into();
             let password = PASSWORD.into();
@@ -159,7 +181,9 @@ impl Source {
             });
             dialer.token = Some(login.token);
         }
-        create_objects(cluster, replicas, &std::fs::read_to_string(key).unwrap());
+        if !is_installed {
+            create_objects(cluster, replicas, &std::fs::read_to_string(key).unwrap());
+        }
 
         let pods = Arc::new(Mutex::new(pods));
         let is_dropped = Arc::new(AtomicBool::new(false));
@@ -256,6 +280,22 @@ impl Pods {
         flags.fold(Etcdctl::new(urls).unwrap(), |etcdctl, (flag, value)| etcdctl.flag(flag, value))
     }
 
+    fn stop(&mut self, index: usize) {
+        let member = &self.members[index];
+        let mut others = self.urls();
+        others.retain(|url| *url != member.client_url);
+        if self.has_pre_stop && !others.is_empty() {
+            let etcdctl = self.etcdctl_for(&others);
+            let list = String::from_utf8(etcdctl.run(&["member", "list"]).stdout).unwrap();
+            let line = list.lines().find(|line| line.contains(&member.peer_url));
+            // The Pod stops whether or not its hook succeeds.
+            if let Some((id, _)) = line.and_then(|line| line.split_once(',')) {
+                etcdctl.run(&["member", "remove", id]);
+            }
+        }
+        self.members[index].terminate();
+    }
+
     /// The start of a container: a member that was removed deletes its data and adds itself as a voter.
     fn restart(&mut self, index: usize, urls: &[String]) {
         let member = &self.members[index];
@@ -305,7 +345,7 @@ fn control(world: &World, namespace: &str, pods: &Mutex<Pods>) {
     let replicas = set.spec.replicas.unwrap_or(0) as usize;
     for index in (0..pods.members.len()).filter(|_| !pods.is_manual).collect::<Vec<_>>() {
         match (index < replicas, pods.members[index].is_running()) {
-            (false, true) => drop(pods.members[index].terminate()),
+            (false, true) => pods.stop(index),
             (true, false) => pods.restart(index, &urls),
             _ => {}
         }

@@ -31,7 +31,8 @@ pub(super) fn sync(world: &World, set: &StatefulSet, members: &[&Member]) -> kub
             "runAsNonRoot": true, "allowPrivilegeEscalation": false,
             "capabilities": {"drop": ["ALL"]}, "seccompProfile": {"type": "RuntimeDefault"},
         });
-        let container = json!({"name": "etcd", "image": "etcd", "ports": [port], "securityContext": restricted});
+        let env = json!(set.spec)["template"]["spec"]["containers"][0]["env"].take();
+        let container = json!({"name": "etcd", "image": "etcd", "env": env, "ports": [port], "securityContext": restricted});
         let pod = json!({"apiVersion": "v1", "kind": "Pod",
             "metadata": {"name": member.name, "labels": labels}, "spec": {"containers": [container]}});
         world.wait(api.patch(&member.name, &PatchParams::apply("test"), &Patch::Apply(pod)))?;
