@@ -11,7 +11,6 @@ use std::time::Instant;
 use crd::QuorateCluster;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kube::runtime::events::Recorder;
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, Client, Resource};
 use manifests::Settings;
@@ -28,7 +27,7 @@ use crate::http::HttpState;
 use crate::isolation::Isolation;
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::lease::{Leadership, OwnOperators};
-use crate::kubernetes::requests::MANAGER;
+use crate::kubernetes::recorder::Recorder;
 use crate::member_client::Members;
 
 /// The state that all reconciles share.
@@ -58,7 +57,7 @@ impl Context {
         concurrency: u16,
     ) -> Self {
         Self {
-            recorder: Recorder::new(client.clone(), MANAGER.into()),
+            recorder: Recorder::new(client.clone()),
             own_operators: caches.operators.clone().map(OwnOperators::new),
             client,
             caches,

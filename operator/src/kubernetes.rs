@@ -8,5 +8,6 @@ pub(crate) mod namespaces;
 pub(crate) mod ownership;
 pub(crate) mod pod_user;
 pub(crate) mod queue;
+pub(crate) mod recorder;
 pub(crate) mod requests;
 pub(crate) mod unreadable;

@@ -15,9 +15,6 @@ use crate::cluster::objects::ClusterObjects;
 use crate::context::Scope;
 use crate::error::{api_error, within};
 
-/// Bytes in an Event's note; the API server rejects longer ones.
-const EVENT_NOTE_MAX: usize = 1000;
-
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ClusterEvent {
     pub kind: EventType,
@@ -108,8 +105,7 @@ pub(crate) fn new_events(
 }
 
 /// An Event that cannot be stored stops nothing.
-pub(crate) async fn publish(scope: &Scope<'_>, objects: &ClusterObjects, mut event: ClusterEvent) {
-    event.note.truncate(event.note.floor_char_boundary(EVENT_NOTE_MAX));
+pub(crate) async fn publish(scope: &Scope<'_>, objects: &ClusterObjects, event: ClusterEvent) {
     let event = Event {
         type_: event.kind,
         reason: event.reason,
