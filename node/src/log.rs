@@ -80,6 +80,15 @@ pub(crate) fn start(log: &Log) -> Result<()> {
     Ok(())
 }
 
+/// Opens the outputs without using them.
+pub(crate) fn try_outputs(log: &Log) -> Result<()> {
+    let stderr = Arc::new(Queue::default());
+    for name in log.outputs.iter().filter(|name| !matches!(name.as_str(), "default" | "stderr")) {
+        Output::open(name, log.rotation, &stderr)?;
+    }
+    Ok(())
+}
+
 /// Writes plain text to standard error, after the lines that are queued for it.
 pub(crate) fn to_stderr(text: &str) {
     match QUEUES.get() {

@@ -8,6 +8,7 @@ mod file;
 mod flags;
 mod journal;
 mod log;
+mod mirror_member;
 mod ports;
 mod process_limits;
 mod review;
@@ -42,8 +43,10 @@ fn main() -> ExitCode {
         Some("explain") => command(explain::main(&arguments[1..]), 2),
         Some("top") => command(top::main(&arguments[1..]), 2),
         Some("console") => command(console::main(&arguments[1..]), 2),
-        Some("migrate") => migrate::main(&arguments[1..], review::command_line)
-            .unwrap_or_else(|error| command(Err(error), 2)),
+        Some("migrate") => {
+            migrate::main(&arguments[1..], review::command_line, mirror_member::read)
+                .unwrap_or_else(|error| command(Err(error), 2))
+        }
         // Like every other error of this command.
         Some("util") => command(offline::main(&arguments[1..]), 1),
         Some(name @ ("grpc-proxy" | "gateway")) => usage(&format!(

@@ -56,6 +56,29 @@ pub(crate) fn open(config: &Config) -> Result<Ports> {
     Ok(ports)
 }
 
+/// Loads the certificates, and binds each port for a moment. Returns a warning for each port that is
+/// in use: the source of a mirror may have it, and stops before the member starts.
+pub(crate) fn try_open(config: &Config) -> Result<Vec<String>> {
+    Protection::load(config)?;
+    config.member.transport.peer_tls.check().context("TLS for connections to peers")?;
+    let all = &config.listeners;
+    let mut warnings = Vec::new();
+    for listen in [&all.peer, &all.client, &all.http, &all.metrics].into_iter().flatten() {
+        // A shared port would take connections from the source.
+        let Err(error) = bind(&[Listen { reuse_port: false, ..listen.clone() }]) else {
+            continue;
+        };
+        if error.downcast_ref().map(io::Error::kind) != Some(io::ErrorKind::AddrInUse) {
+            return Err(error);
+        }
+        warnings.push(format!(
+            "--{} {} is in use; unless the source has it, choose another",
+            listen.flag, listen.url
+        ));
+    }
+    Ok(warnings)
+}
+
 /// The protocols of all ports: the certificates are loaded.
 struct Protection {
     client: Settings,

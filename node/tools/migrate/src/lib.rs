@@ -14,6 +14,8 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 
+pub use crate::mirror::{NewMember, Place, ReadMember};
+
 /// Reads the command line of another member, without its program. The parser of the member's flags
 /// is in the program, which therefore passes this function.
 pub type Review = fn(&[String]) -> migration::Flags;
@@ -37,10 +39,12 @@ enum Command {
 ///
 /// # Errors
 /// Invalid flags, or a file that cannot be used. A problem of the cluster is part of the report.
-pub fn main(arguments: &[String], review: Review) -> Result<ExitCode> {
+pub fn main(arguments: &[String], review: Review, read_member: ReadMember) -> Result<ExitCode> {
     match cli::parse::<Flags>(arguments)?.command {
         Command::Check(flags) => check::run(*flags, review),
-        Command::Mirror(flags) => mirror::run(&flags).map(|()| ExitCode::SUCCESS),
+        Command::Mirror(flags) => {
+            mirror::run(flags.into(), read_member).map(|()| ExitCode::SUCCESS)
+        }
         Command::Verify(flags) => verify::run(*flags),
     }
 }

@@ -9,24 +9,34 @@
 //! No member runs on the copy before the switch, so no lease expires in it, and each revision of the
 //! source becomes the same revision. A watch shows no leases and no users. Leases are queried. The hash
 //! of a password is only in a snapshot, so a change of auth takes a new one.
+//!
+//! The new cluster continues the history of the source, so the source must not continue it too: an
+//! alarm ends its revisions, and the user stops it before the member starts (decision 62).
 
+mod alarm;
+mod auth_bypass;
 mod copy;
+mod flags;
+mod new_member;
+mod output;
+mod signals;
 mod source;
 
-use std::path::PathBuf;
+use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
-use api::etcdserverpb::alarm_request::AlarmAction;
-use clap::Args;
+use anyhow::{Context as _, Result, anyhow, ensure};
 use replica::directory::NewDirectory;
-use replica::member::{self, Endpoints, Member};
+use replica::member::{Endpoints, Member};
 use replica::watch::Watch;
-use tokio::signal::unix::{SignalKind, signal};
 
+use self::alarm::Alarm;
 use self::copy::{Copy, Interruption};
+pub(crate) use self::flags::Flags;
+pub use self::new_member::{NewMember, Place, ReadMember};
+use self::output::note;
 
 /// Between two attempts to reach the source.
 const RETRY: Duration = Duration::from_secs(1);
@@ -40,122 +50,81 @@ const REPORT: Duration = Duration::from_secs(5);
 /// The longest time until a request to switch is noticed.
 const TURN: Duration = Duration::from_millis(10);
 
-/// Copies a running cluster that Quorate cannot join, with its revisions, leases, users and roles.
-///
-/// The command follows the source into the data directory of a new cluster with one member, and prints
-/// its lag. On SIGUSR1 it completes the directory as soon as the source has no further writes, and
-/// exits. Then start the member. An interrupted mirror starts again from a new snapshot.
-#[derive(Args)]
-#[command(args_override_self = true, verbatim_doc_comment)]
-pub(crate) struct Flags {
-    #[command(flatten)]
-    source: member::Flags,
-    /// The data directory of the new member
-    #[arg(long, value_name = "DIR")]
-    data_dir: PathBuf,
-    /// The name of the new member
-    #[arg(long, default_value = "default")]
-    name: String,
-    /// The peer URLs of the new member, separated by commas
-    #[arg(
-        long,
-        value_name = "LIST",
-        value_delimiter = ',',
-        default_value = "http://localhost:2380"
-    )]
-    initial_advertise_peer_urls: Vec<String>,
-    /// A text that the source has not used; the new IDs are derived from it
-    #[arg(long, value_name = "TEXT", default_value = "quorate-mirror")]
-    initial_cluster_token: String,
-    /// Switch as soon as the mirror has caught up, without SIGUSR1
-    #[arg(long)]
-    switch: bool,
-    /// At the switch, raise the alarm NOSPACE in the source, so that it rejects puts and new leases;
-    /// `etcdctl alarm disarm` ends that
-    #[arg(long)]
-    stop_writes: bool,
-}
-
 struct Mirror<'a> {
     flags: &'a Flags,
+    read_member: ReadMember,
+    /// As it was read at the start.
+    place: Place,
     directory: NewDirectory,
     /// Whether the switch is requested.
     is_requested: Arc<AtomicBool>,
-    copy: Option<Copy>,
-    /// The member ID in the alarm that this command has raised, and when it did.
-    alarm: Option<(u64, Instant)>,
+    alarm: Arc<Alarm>,
 }
 
-#[expect(clippy::print_stdout, reason = "the output of the command")]
-pub(crate) fn run(flags: &Flags) -> Result<()> {
+pub(crate) fn run(flags: Arc<Flags>, read_member: ReadMember) -> Result<()> {
     flags.source.target()?;
-    let urls = &flags.initial_advertise_peer_urls;
-    let token = &flags.initial_cluster_token;
-    let directory = NewDirectory::new(&flags.data_dir, &flags.name, urls, token)?;
-    let shown = flags.data_dir.display();
-    ensure!(
-        !flags.data_dir.join("member").try_exists()?,
-        "{shown} has the data of a member; use an empty data directory"
-    );
-    platform::create_durable_dir(&platform::RealDisk, &flags.data_dir)
-        .with_context(|| format!("cannot create {shown}"))?;
-    let lock = std::fs::File::open(&flags.data_dir)?;
-    ensure!(lock.try_lock().is_ok(), "another mirror uses {shown}; stop it first");
+    let new_member = flags.new_member(read_member)?;
+    let warnings = new_member.check()?;
+    let place = new_member.place;
+    let (directory, _lock) = open_directory(&place, &flags.initial_cluster_token)?;
+    for warning in warnings {
+        note(format_args!("warning: {warning}"));
+    }
 
     let runtime = replica::runtime()?;
     let _entered = runtime.enter();
     let is_requested = Arc::new(AtomicBool::new(flags.switch));
-    let mut requests = signal(SignalKind::user_defined1()).context("cannot handle SIGUSR1")?;
-    let request = Arc::clone(&is_requested);
-    tokio::spawn(async move {
-        requests.recv().await;
-        request.store(true, Ordering::Relaxed);
-    });
-    let mut mirror = Mirror { flags, directory, is_requested, copy: None, alarm: None };
-    let result = mirror.run().and_then(|mut copy| {
-        let finished = mirror.directory.finish(&mut copy.database);
-        finished.with_context(|| {
-            format!("the copy is incomplete; check the disk, remove {shown} and start again")
-        })?;
-        Ok(copy)
-    });
-    let copy = result.inspect_err(|_| {
-        let member = mirror.alarm.map(|_| Endpoints::new(&flags.source).connect());
-        if let Some(Err(error)) = member.map(|member| mirror.disarm(&member?)) {
-            note(format_args!("{error:#}; run `etcdctl alarm disarm`"));
+    let alarm = Arc::new(Alarm::new(flags.alarm()));
+    signals::handle(Arc::clone(&is_requested), {
+        let flags = Arc::clone(&flags);
+        let alarm = Arc::clone(&alarm);
+        move |number| {
+            alarm.abandon(&flags.source, || {
+                note(format_args!("signal {number} has ended the mirror before its switch"));
+                std::process::exit(128 + number);
+            });
         }
     })?;
-    let revision = copy.database.mvcc.revision();
-    let stop = mirror
-        .alarm
-        .map(|(_, at)| format!(", {} ms after the stop of writes", at.elapsed().as_millis()));
-    println!(
-        "switched at revision {revision}{}; start the member on {shown}",
-        stop.unwrap_or_default()
+    let mirror = Mirror { flags: &flags, read_member, place, directory, is_requested, alarm };
+    let switched = mirror.run().and_then(|copy| mirror.finish(copy));
+    switched.inspect_err(|_| mirror.alarm.abandon(&flags.source, || ()))
+}
+
+/// Creates the directories. The file is a lock against a second mirror.
+fn open_directory(place: &Place, token: &str) -> Result<(NewDirectory, File)> {
+    let directory = NewDirectory::new(&place.data_dir, &place.name, &place.peer_urls, token)?;
+    let directory = directory.with_wal_dir(place.wal_dir.as_deref())?;
+    let shown = place.data_dir.display();
+    let has_member = place.data_dir.join("member").try_exists();
+    ensure!(
+        !has_member.with_context(|| format!("cannot use {shown}"))?,
+        "{shown} has the data of a member; use an empty data directory"
     );
-    // The member waits for this process, and freeing a large index takes time.
-    std::mem::forget(copy);
-    Ok(())
+    platform::create_durable_dir(&platform::RealDisk, &place.data_dir)
+        .with_context(|| format!("cannot create {shown}"))?;
+    let lock = File::open(&place.data_dir)?;
+    ensure!(lock.try_lock().is_ok(), "another mirror uses {shown}; stop it first");
+    directory.try_wal_dir()?;
+    Ok((directory, lock))
 }
 
 impl Mirror<'_> {
     /// Returns the copy when it equals the source. Only an error before the first snapshot is final,
     /// and an error of the copy itself.
-    fn run(&mut self) -> Result<Copy> {
+    fn run(&self) -> Result<Copy> {
         let mut endpoints = Endpoints::new(&self.flags.source);
         let mut member = endpoints.connect()?;
         let cluster_id = member.cluster_id.clone();
-        self.copy = Some(
-            Copy::receive(&member, &self.directory, self.flags.switch)
-                .map_err(Interruption::into_error)?,
-        );
+        alarm::report_existing(&member)?;
+        let first = self.receive(&member).map_err(Interruption::into_error)?;
+        let mut copy = Some(first);
         loop {
-            match self.follow(&member) {
+            match self.follow(&member, &mut copy) {
                 Ok(copy) => return Ok(copy),
                 Err(Interruption::Fatal(error)) => return Err(error),
                 Err(Interruption::Outdated(why)) => {
                     note(format_args!("{why}; taking a new snapshot"));
-                    self.copy = None;
+                    copy = None;
                 }
                 Err(Interruption::Connection(error)) => {
                     note(format_args!("lost {}: {error:#}", member.endpoint));
@@ -176,13 +145,54 @@ impl Mirror<'_> {
         }
     }
 
-    fn follow(&mut self, member: &Member) -> Result<Copy, Interruption> {
+    fn is_requested(&self) -> bool {
+        self.is_requested.load(Ordering::Relaxed)
+    }
+
+    /// Takes a snapshot. What would prevent the switch is reported now, not days later.
+    fn receive(&self, member: &Member) -> Result<Copy, Interruption> {
+        let copy = Copy::receive(member, &self.directory, self.is_requested())?;
+        self.check_switch(member, &copy)?;
+        Ok(copy)
+    }
+
+    /// Tests that the member will serve this copy, and that the alarm does no harm. The settings are
+    /// read again, because their files may have changed.
+    fn check_switch(&self, member: &Member, copy: &Copy) -> Result<(), Interruption> {
+        let check_member = || {
+            let new_member = self.flags.new_member(self.read_member)?;
+            ensure!(
+                new_member.place == self.place,
+                "the member's name, peer URLs or directories have changed since the start of the mirror; start it again"
+            );
+            new_member.check()?;
+            new_member.check_quota(&copy.database.writer.backend())?;
+            self.directory.try_wal_dir()
+        };
+        check_member().map_err(Interruption::Fatal)?;
+        if !self.alarm.is_used() || !copy.has_auth()? {
+            return Ok(());
+        }
+        let affected = auth_bypass::affected_members(member, &self.flags.source)?;
+        if affected.is_empty() {
+            return Ok(());
+        }
+        let consequence = auth_bypass::consequence(&affected);
+        if !self.flags.allow_auth_bypass {
+            return Err(Interruption::Fatal(anyhow!(
+                "{consequence}; omit --freeze and --stop-writes and stop all clients before the switch, or upgrade the source and list all its members in --endpoints, or accept this with --allow-auth-bypass"
+            )));
+        }
+        note(format_args!("warning: {consequence}; stop the source directly after the switch"));
+        Ok(())
+    }
+
+    fn follow(&self, member: &Member, slot: &mut Option<Copy>) -> Result<Copy, Interruption> {
         // The clients need not wait for a new snapshot or a comparison.
-        self.disarm(member)?;
-        let is_requested = || self.is_requested.load(Ordering::Relaxed);
-        let copy = match &mut self.copy {
+        self.alarm.clear(member)?;
+        let copy = match &mut *slot {
             Some(copy) => copy,
-            none => none.insert(Copy::receive(member, &self.directory, is_requested())?),
+            none => none.insert(self.receive(member)?),
         };
         let mut watch = Watch::start(member, copy.database.mvcc.revision() + 1)?;
         let revision = copy.verify(member, &mut watch)?;
@@ -192,8 +202,8 @@ impl Mirror<'_> {
         ));
         let mut polled = Instant::now();
         let mut reported = Instant::now();
-        let has_followed = !is_requested();
-        while !is_requested() {
+        let has_followed = !self.is_requested();
+        while !self.is_requested() {
             copy.apply_next(&mut watch, TURN)?;
             if polled.elapsed() < POLL {
                 continue;
@@ -213,34 +223,39 @@ impl Mirror<'_> {
         if has_followed {
             copy.verify(member, &mut watch)?;
         }
+        self.check_switch(member, copy)?;
         copy.renew_leases(member)?;
-        if self.flags.stop_writes {
+        if self.alarm.is_used() {
             copy.catch_up(member, &mut watch, member.revision()?)?;
-            if let Some(id) = source::free_alarm(member)? {
-                self.alarm = Some((id, Instant::now()));
-                note(format_args!(
-                    "the source rejects puts from now on, until `etcdctl alarm disarm`"
-                ));
-                source::set_alarm(member, id, AlarmAction::Activate)?;
-            }
+            self.alarm.raise(member)?;
             switch_at_once(copy, member, &mut watch)?;
+            self.alarm.confirm(member)?;
         } else {
             switch(copy, member, &mut watch)?;
         }
-        Ok(self.copy.take().expect("it was used above"))
+        Ok(slot.take().expect("it was used above"))
     }
 
-    fn disarm(&mut self, member: &Member) -> Result<()> {
-        if let Some((id, _)) = self.alarm {
-            source::set_alarm(member, id, AlarmAction::Deactivate)?;
-            note(format_args!("the source accepts puts again"));
-        }
-        self.alarm = None;
+    fn finish(&self, mut copy: Copy) -> Result<()> {
+        let shown = self.place.data_dir.display();
+        let finished = self.alarm.keep_after(|| self.directory.finish(&mut copy.database));
+        let raised = finished.with_context(|| {
+            format!("the copy is incomplete; check the disk, empty {shown} and any --wal-dir, and start again")
+        })?;
+        let revision = copy.database.mvcc.revision();
+        let stop =
+            raised.map(|at| format!(", {} ms after the stop of writes", at.elapsed().as_millis()));
+        output::result(format_args!(
+            "switched at revision {revision}{}; stop every member of the source, then start the member on {shown}",
+            stop.unwrap_or_default()
+        ));
+        // The member waits for this process, and freeing a large index takes time.
+        std::mem::forget(copy);
         Ok(())
     }
 }
 
-/// For a source that accepts no puts and no new leases. Its deletions may never end.
+/// For a source that accepts no puts and no new leases. With NOSPACE, its deletions may never end.
 fn switch_at_once(copy: &mut Copy, member: &Member, watch: &mut Watch) -> Result<(), Interruption> {
     copy.catch_up(member, watch, member.revision()?)?;
     copy.follow_leases(member)?;
@@ -277,12 +292,4 @@ fn switch(copy: &mut Copy, member: &Member, watch: &mut Watch) -> Result<(), Int
             ));
         }
     }
-}
-
-/// Text from a member reaches the terminal without its control characters.
-fn note(text: std::fmt::Arguments<'_>) {
-    use std::io::Write as _;
-    let text = text.to_string().replace(char::is_control, " ");
-    // A terminal that was closed must not end the mirror.
-    let _ = writeln!(std::io::stderr(), "{text}");
 }

@@ -12,10 +12,10 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use backend::{Bucket, Writer};
 use membership::{LEARNERS_MAX_DEFAULT, Member, Membership};
-use platform::RealDisk;
+use platform::{Disk as _, RealDisk};
 use raftpb::{ConfState, HardState, Snapshot, SnapshotMetadata};
 use snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
@@ -25,9 +25,14 @@ use crate::database::Database;
 /// No cluster reaches this index or term. A snapshot with a higher one is rejected.
 const INDEX_MAX: u64 = 1 << 60;
 
+/// The name of `member` until it is complete.
+const UNFINISHED: &str = "member.restoring";
+
 /// A data directory that is being built.
 pub struct NewDirectory {
     data_dir: PathBuf,
+    /// Where the log is written.
+    wal_dir: PathBuf,
     membership: Membership,
 }
 
@@ -37,8 +42,46 @@ impl NewDirectory {
         let initial = [(name.to_owned(), membership::parse_urls(peer_urls)?)].into();
         Ok(Self {
             data_dir: data_dir.to_owned(),
+            wal_dir: data_dir.join(UNFINISHED).join("wal"),
             membership: Membership::seed(&initial, token, LEARNERS_MAX_DEFAULT)?,
         })
+    }
+
+    /// For a member with `--wal-dir`.
+    pub fn with_wal_dir(mut self, wal_dir: Option<&Path>) -> Result<Self> {
+        if let Some(wal_dir) = wal_dir {
+            let wal_dir = std::path::absolute(wal_dir).context("--wal-dir")?;
+            let member = std::path::absolute(self.data_dir.join("member"))?;
+            let inner = wal_dir.strip_prefix(member).map(|inner| self.unfinished().join(inner));
+            self.wal_dir = inner.unwrap_or(wal_dir);
+        }
+        Ok(self)
+    }
+
+    /// Tests that a log can be created in a directory outside of `member`, and that it is empty.
+    pub fn try_wal_dir(&self) -> Result<()> {
+        if self.wal_dir.starts_with(self.unfinished()) {
+            return Ok(());
+        }
+        // In a folder, because a member would start with a log that an interruption has left.
+        let trial = self.wal_dir.join(UNFINISHED);
+        let create = || -> Result<Vec<String>> {
+            if trial.try_exists()? {
+                fs::remove_dir_all(&trial)?;
+            }
+            let ids = wal::Metadata { node_id: self.member().id.0, cluster_id: self.cluster_id() };
+            let created = Wal::create(Arc::new(RealDisk), &trial, ids).and_then(Wal::close);
+            let removed = fs::remove_dir_all(&trial);
+            created?;
+            removed?;
+            Ok(RealDisk.read_dir(&self.wal_dir)?)
+        };
+        let shown = self.wal_dir.display();
+        let names = create().with_context(|| format!("cannot create a log in {shown}"))?;
+        match names.iter().find(|name| *name != "lost+found") {
+            Some(name) => bail!("--wal-dir {shown} contains {name}; use an empty directory"),
+            None => Ok(()),
+        }
     }
 
     /// The only member.
@@ -74,7 +117,7 @@ impl NewDirectory {
         let position = replace_members(&mut database.writer, self.member())?;
         database.commit()?;
         let unfinished = self.unfinished();
-        write_log(&unfinished, &self.membership, self.member(), position)?;
+        write_log(&unfinished, &self.wal_dir, &self.membership, self.member(), position)?;
         File::open(&unfinished)?.sync_all()?;
         fs::rename(&unfinished, self.data_dir.join("member"))?;
         File::open(&self.data_dir)?.sync_all()?;
@@ -82,7 +125,7 @@ impl NewDirectory {
     }
 
     fn unfinished(&self) -> PathBuf {
-        self.data_dir.join("member.restoring")
+        self.data_dir.join(UNFINISHED)
     }
 }
 
@@ -117,13 +160,14 @@ fn replace_members(writer: &mut Writer, member: &Member) -> Result<SnapshotRecor
 
 fn write_log(
     directory: &Path,
+    wal_dir: &Path,
     membership: &Membership,
     member: &Member,
     position: SnapshotRecord,
 ) -> Result<()> {
     let disk = Arc::new(RealDisk);
     let ids = wal::Metadata { node_id: member.id.0, cluster_id: membership.cluster_id() };
-    let mut wal = Wal::create(disk.clone(), &directory.join("wal"), ids)?;
+    let mut wal = Wal::create(disk.clone(), wal_dir, ids)?;
     wal.save_snapshot(&position)?;
     let SnapshotRecord { index, term, conf_state } = position;
     wal.save(Some(&HardState { term, vote: 0, commit: index }), &[])?;

@@ -14,7 +14,7 @@ use replica::directory::NewDirectory;
 use replica::member::{Member, STREAM_TIMEOUT};
 use replica::watch::Watch;
 
-use super::note;
+use super::output::note;
 use super::source::{self, Auth};
 
 /// Changes stay in memory until they have this size, so the last commit is short.
@@ -251,6 +251,12 @@ impl Copy {
         self.leases.retain(|id| listed.contains(id));
         self.used_leases.clear();
         Ok(())
+    }
+
+    /// Whether auth is enabled. etcd 3.4 shows that only in a snapshot.
+    pub(super) fn has_auth(&self) -> Result<bool, Interruption> {
+        let enabled = self.database.writer.get(Bucket::Auth, b"authEnabled").map_err(fatal)?;
+        Ok(enabled.as_deref() == Some(&[1]))
     }
 
     /// `switches`: a source that does not show changes needs one more snapshot now.

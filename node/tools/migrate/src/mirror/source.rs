@@ -17,6 +17,8 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 /// Leases that are queried at the same time.
 const QUERIES_MAX: usize = 64;
 
+const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
+
 /// What shows a change of users, roles or passwords.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Auth {
@@ -150,18 +152,27 @@ pub(super) fn granted(member: &Member, ids: &[i64]) -> Result<Vec<(i64, i64)>> {
     Ok(granted)
 }
 
-/// The member ID for an alarm NOSPACE; `None` if the source has that alarm already.
-pub(super) fn free_alarm(member: &Member) -> Result<Option<u64>> {
-    let request = pb::StatusRequest {};
-    let status: pb::StatusResponse = unary(member, "/etcdserverpb.Maintenance/Status", &request)?;
-    let is_raised = status.errors.iter().any(|error| error.contains("NOSPACE"));
-    Ok((!is_raised).then_some(status.leader))
+pub(super) fn status(member: &Member) -> Result<pb::StatusResponse> {
+    unary(member, "/etcdserverpb.Maintenance/Status", &pb::StatusRequest {})
 }
 
-/// The alarm makes every member reject puts and new leases, but no deletions. etcd 3.4 still accepts
-/// a put in a nested transaction.
-pub(super) fn set_alarm(member: &Member, member_id: u64, action: AlarmAction) -> Result<()> {
-    let request =
-        pb::AlarmRequest { action: action.into(), member_id, alarm: pb::AlarmType::Nospace.into() };
-    unary::<pb::AlarmResponse>(member, "/etcdserverpb.Maintenance/Alarm", &request).map(drop)
+pub(super) fn members(member: &Member) -> Result<Vec<pb::Member>> {
+    let request = pb::MemberListRequest::default();
+    let list: pb::MemberListResponse = unary(member, "/etcdserverpb.Cluster/MemberList", &request)?;
+    Ok(list.members)
+}
+
+pub(super) fn alarms(member: &Member) -> Result<Vec<pb::AlarmMember>> {
+    let list: pb::AlarmResponse = unary(member, ALARM, &pb::AlarmRequest::default())?;
+    Ok(list.alarms)
+}
+
+pub(super) fn set_alarm(
+    member: &Member,
+    member_id: u64,
+    kind: pb::AlarmType,
+    action: AlarmAction,
+) -> Result<()> {
+    let request = pb::AlarmRequest { action: action.into(), member_id, alarm: kind.into() };
+    unary::<pb::AlarmResponse>(member, ALARM, &request).map(drop)
 }

@@ -1,5 +1,6 @@
 //! The suite `migration` of `make more`: each procedure from each version, with much data.
 
+mod mirror;
 mod walk;
 mod way_back;
 

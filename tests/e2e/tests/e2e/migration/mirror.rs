@@ -6,42 +6,34 @@ use api::etcdserverpb as pb;
 
 use super::clients::{Clients, Load};
 use super::page::Step;
-use super::world::{Access, ETCD_3_5, Source, World};
+use super::world::{Access, ETCD_3_5, PATIENCE, Source, World};
 
 const LOAD: Load =
     Load { write_pause: std::time::Duration::from_millis(50), leases: 20, ttl_s: 120 };
 
-const EQUAL: &str = "to switch, run `kill -USR1 ";
+pub(super) const EQUAL: &str = "to switch, run `kill -USR1 ";
 
 #[test]
 fn a_mirror_has_the_revisions_leases_and_users_of_etcd_3_5() {
     run(ETCD_3_5, Access::Password, 200, 100);
 }
 
-/// The mirror's own process, which the shell of the page has started. It ends with the test.
-struct Process(String);
-
-impl Process {
-    fn of(world: &mut World, index: usize) -> Process {
-        world.await_log(index, EQUAL);
-        let log = world.members[index].log_text();
-        let (_, rest) = log.split_once(EQUAL).expect("the line was awaited");
-        Process(rest.split('`').next().expect("a process ID").to_owned())
-    }
-
-    fn signal(&self, world: &World, signal: &str) {
-        world.shell(&format!("kill -{signal} {}", self.0)).expect("the mirror runs");
-    }
+/// Starts the mirror of the page on a new machine, and waits until it has caught up.
+pub(super) fn follow(world: &mut World, old: usize, new: usize, flags: &str) {
+    let step = Step::named("mirror").with(" -- ", &format!(" {flags} -- "));
+    world.spawn(new, step.on("node1", &world.members[old]));
+    world.await_log(new, EQUAL);
 }
 
-impl Drop for Process {
-    fn drop(&mut self) {
-        let command = std::fs::read(format!("/proc/{}/cmdline", self.0)).unwrap_or_default();
-        if String::from_utf8_lossy(&command).contains("migrate\0mirror") {
-            let kill = format!("kill -9 {}", self.0);
-            let _ = std::process::Command::new("sh").args(["-c", &kill]).status();
-        }
-    }
+/// Sends the signal that the mirror has printed, and returns its output when it has switched.
+pub(super) fn switch(world: &mut World, new: usize) -> String {
+    let log = world.members[new].log_text();
+    let (_, rest) = log.split_once(EQUAL).expect("the line was awaited");
+    let process = rest.split('`').next().expect("a process ID");
+    world.run(&Step::named("switch").with("MIRROR_PID", process));
+    let mirror = &mut world.members[new];
+    assert!(mirror.wait_exit(PATIENCE).success(), "{}", mirror.log_text());
+    mirror.log_text()
 }
 
 fn assert_no_member_starts_on(data_dir: &std::path::Path) {
@@ -78,16 +70,10 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
     let new_url = world.members[new].client_url.clone();
     let flags = match access {
         Access::Open => "",
-        Access::Password => "--user=$ETCDCTL_USER",
+        Access::Password => "--user=$ETCDCTL_USER --allow-auth-bypass",
         Access::Tls => "--cacert=$ETCDCTL_CACERT --cert=$ETCDCTL_CERT --key=$ETCDCTL_KEY",
     };
-    let step = Step::named("mirror")
-        .with("--stop-writes", &format!("--stop-writes {flags}"))
-        .with("/var/lib/quorate", &world.members[new].data_dir.display().to_string())
-        .on("node1", &world.members[old])
-        .on("node4", &world.members[new]);
-    world.spawn(new, step);
-    let mirror = Process::of(&mut world, new);
+    follow(&mut world, old, new, flags);
 
     assert_no_member_starts_on(&world.members[new].data_dir);
 
@@ -97,7 +83,7 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
         world.await_log(new, "a user or a role of the source has changed");
         world.log_in();
     }
-    mirror.signal(&world, "STOP");
+    world.members[new].pause();
     world.members[old].kill();
     world.start(old, Step::named("start-etcd"));
     etcdctl(&mut world, &old_url, "put a b");
@@ -110,7 +96,7 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
     };
     compact(&mut world);
     let before = world.members[new].log_text().matches(EQUAL).count();
-    mirror.signal(&world, "CONT");
+    world.members[new].resume();
     world.until("equal hashes after the compaction", |world| {
         let log = world.members[new].log_text();
         (log.matches(EQUAL).count() > before).then_some(()).ok_or(log)
@@ -123,18 +109,22 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
     let lease = granted.split(' ').nth(1).expect("the ID").to_owned();
     world.await_log(new, "lag: ");
     clients.take_gaps();
-    world.run(&Step::named("switch").with("MIRROR_PID", &mirror.0));
-    world.await_ready(new);
+    let log = switch(&mut world, new);
+    world.members[old].kill();
+    world.start(new, Step::named("mirror-start"));
     clients.set_urls(vec![new_url.clone()]);
+    let gaps = clients.take_gaps();
+    clients.check();
 
+    // The source returns without clients, for the comparison and the way back.
+    drop(clients);
+    world.start(old, Step::named("start-etcd"));
     let hash = |world: &mut World, index, revision| {
         let path = "/etcdserverpb.Maintenance/HashKV";
         let hash: pb::HashKvResponse = world.ask(index, path, &pb::HashKvRequest { revision });
         (hash.hash, hash.compact_revision, hash.header.expect("a header").revision)
     };
-    let gaps = clients.take_gaps();
     let (expected, compacted, revision) = hash(&mut world, old, 0);
-    let log = world.members[new].log_text();
     assert!(log.contains(&format!("switched at revision {revision}, ")), "{log}");
     let found = hash(&mut world, new, revision);
     assert_eq!((found.0, found.1), (expected, compacted));
@@ -146,9 +136,6 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
     }
     world.run(&Step::named("disarm").on("node1", &world.members[old]));
     etcdctl(&mut world, &old_url, "put after disarm");
-    // The watchers and the renewals have stayed with the source.
-    world.members[old].kill();
-    clients.check();
     let figure = format!(
         "etcd {}, {access:?}, {keys} keys of {value_bytes} bytes, mirror: writes stopped for {:.0?} (target 2s)\n",
         source.version, gaps.all_writers
