@@ -2,6 +2,7 @@
 
 pub(crate) mod auth_cache;
 pub(crate) mod certificate_cache;
+pub(crate) mod token_key_cache;
 mod turns;
 
 use std::collections::HashMap;
@@ -19,6 +20,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::auth_cache::{AuthCache, LoginCache};
 use self::certificate_cache::Certificates;
+use self::token_key_cache::TokenKeyCache;
 use self::turns::{Turn, Turns};
 use crate::cluster::memory::Memory;
 use crate::cluster::objects::Nodes;
@@ -140,6 +142,7 @@ pub(crate) struct ClusterCache {
     /// for a cluster with TLS
     pub certificates: Option<Certificates>,
     pub auth: AuthCache,
+    pub token_key: TokenKeyCache,
     /// for a cluster in which the operator logs in as root
     pub login: Option<LoginCache>,
     /// whether a node is left for a volume, by UID of its claim, and when that was read

@@ -1,5 +1,5 @@
 //! The steps that write directly, without the planner: finalizers, certificates, the NetworkPolicy,
-//! the Services, the labels of volume claims, users and roles.
+//! the Services, the labels of volume claims, users and roles, the marks of the token key.
 //!
 //! None of them changes the membership, or creates or deletes a Pod or a volume claim.
 
@@ -9,6 +9,7 @@ pub(crate) mod claims;
 pub(crate) mod finalizers;
 pub(crate) mod network_policy;
 pub(crate) mod services;
+pub(crate) mod token_key;
 
 use crate::error::Error;
 

@@ -26,6 +26,7 @@ use crate::ensure::claims::ensure_claims;
 use crate::ensure::finalizers::ensure_finalizers;
 use crate::ensure::network_policy::ensure_network_policy;
 use crate::ensure::services::{ensure_services, has_services};
+use crate::ensure::token_key::{check_token_key, report_token_key};
 use crate::error::{Error, within};
 use crate::execute::{execute, record_action};
 use crate::intervals::{AFTER_ACTION, AT_REST, DETAILS_MAX_AGE, WAITING};
@@ -90,6 +91,7 @@ pub(crate) async fn reconcile(
     if !cluster.spec.paused {
         errors.claims = ensure_claims(scope, &current.objects).await.err();
     }
+    check_token_key(scope, &current, may_change(cluster)).await;
     if may_change(cluster) {
         match ensure_auth(scope, &current).await {
             Ok(true) => return Ok(Action::requeue(AFTER_ACTION)),
@@ -123,6 +125,7 @@ pub(crate) async fn report_and_execute(
     let template = &scope.context.settings.member_host;
     let mut new = cluster_status(current, refused.as_ref(), template);
     new.tls = tls_status(scope);
+    report_token_key(scope, current, &mut new);
 
     let stopped = write_error.filter(|_| !members_can_run(scope, &current.objects));
     let recorded = stopped.is_none() && record_action(&mut new, current);

@@ -37,7 +37,7 @@ pub(crate) fn new_events(
         .flat_map(|plan| &plan.waiting)
         .filter(|wait| wait.warns())
         .map(WaitingOn::reason)
-        .chain([REFUSED])
+        .chain([REFUSED, crd::Reason::TokenKeyChanged.as_str()])
         .collect();
     let mut events: Vec<ClusterEvent> = new
         .waiting

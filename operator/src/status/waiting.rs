@@ -78,6 +78,20 @@ pub(super) fn waiting(
     waiting
 }
 
+/// Adds a reason that is not from the plan, and for which nothing waits. It keeps its time.
+pub(crate) fn add_note(
+    old: Option<&QuorateClusterStatus>,
+    new: &mut QuorateClusterStatus,
+    note: Waiting,
+) {
+    let mut known = old.into_iter().flat_map(|old| &old.waiting);
+    let since = known.find(|wait| wait.reason == note.reason).and_then(|wait| wait.since.clone());
+    if new.waiting.len() < WAITING_MAX {
+        let since = since.or(note.since);
+        new.waiting.push(Waiting { since, message: bounded(note.message), ..note });
+    }
+}
+
 /// The time since when a member has not been healthy, in whole seconds, as the API server stores
 /// times.
 pub(super) fn failing_since(observed: &Observed, member: &str) -> Option<u64> {

@@ -204,6 +204,8 @@ names! {
         InternalError,
         /// The members are ready, but `spec.auth` is not applied completely.
         AuthPending,
+        /// The Secret of `spec.auth.jwt` has changed since the start of a member.
+        TokenKeyChanged,
         /// No member could be queried.
         Unreachable,
         /// No member is being added or removed.

@@ -5,6 +5,7 @@
 mod clients;
 mod guards;
 mod subchart;
+mod token_key;
 mod walk;
 
 use std::io::Write as _;
