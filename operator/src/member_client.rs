@@ -229,7 +229,7 @@ impl Members {
         self.channels.lock().remove(url);
     }
 
-    /// Repeats a request once after a login, if the member has denied it.
+    /// Repeats a request after a login, if the member has denied it.
     async fn logged_in<T, F>(&self, url: &str, request: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -237,21 +237,36 @@ impl Members {
         let Some(login) = &self.login else {
             return request().await;
         };
-        let token = login.token();
-        let denied = match request().await {
-            Err(error) if error.is_denial() => error,
-            result => return result,
+        let request = &request;
+        let attempt = move || async move {
+            let token = login.token(url);
+            let result = request().await;
+            match &result {
+                Ok(_) => login.set_valid(url, token.clone()),
+                Err(error) if error.is_denial() => login.set_valid(url, None),
+                Err(_) => {}
+            }
+            (token, result)
         };
-        {
+        // The token of a login for another member is tried first, but may have another key.
+        for _ in 0..2 {
+            let (token, denied) = match attempt().await {
+                (token, Err(error)) if error.is_denial() => (token, error),
+                (_, result) => return result,
+            };
             let _only_one = login.renewal.lock().await;
-            if login.token() == token {
+            if login.token(url) == token {
                 let Some((urls, passwords)) = login.attempts(url) else {
                     return Err(denied);
                 };
                 login.record(self.log_in(&urls, &passwords).await);
+                if login.token(url) == token {
+                    return Err(denied);
+                }
+                break;
             }
         }
-        if login.token() == token { Err(denied) } else { request().await }
+        attempt().await.1
     }
 
     /// Returns a token of root and its password, from the first member that decides.
@@ -470,7 +485,7 @@ impl Members {
     }
 
     fn authorized(&self, url: &str) -> Result<Authorized, Error> {
-        let token = Token(self.login().and_then(Login::token));
+        let token = Token(self.login().and_then(|login| login.token(url)));
         Ok(InterceptedService::new(self.channel(url)?, token))
     }
 

@@ -1,8 +1,10 @@
 //! The login as root, for a cluster in which the operator has no certificate of a user.
 //!
 //! A login costs a member 50 ms of CPU time and an entry in the log, so it takes place only when a
-//! member has denied a request.
+//! member has denied a request. Members share a token, but each keeps the one that it has accepted:
+//! during the restarts for a new key of `spec.auth.jwt`, no token is valid on all.
 
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -27,6 +29,8 @@ struct State {
     urls: Vec<String>,
     /// The last token, and its password.
     accepted: Option<(AsciiMetadataValue, String)>,
+    /// By URL, the token that the member has accepted last.
+    valid: HashMap<String, AsciiMetadataValue>,
     /// When and why the last login has failed.
     failure: Option<(Instant, String)>,
 }
@@ -45,11 +49,24 @@ impl Login {
     }
 
     pub(crate) fn set_urls(&self, urls: Vec<String>) {
-        self.state.lock().urls = urls;
+        let mut state = self.state.lock();
+        state.valid.retain(|url, _| urls.contains(url));
+        state.urls = urls;
     }
 
-    pub(crate) fn token(&self) -> Option<AsciiMetadataValue> {
-        Some(self.state.lock().accepted.as_ref()?.0.clone())
+    /// The token for a member: its own, or else that of the last login.
+    pub(crate) fn token(&self, url: &str) -> Option<AsciiMetadataValue> {
+        let state = self.state.lock();
+        state.valid.get(url).or(state.accepted.as_ref().map(|(token, _)| token)).cloned()
+    }
+
+    /// Keeps the token that a member has accepted; `None` after a denial.
+    pub(super) fn set_valid(&self, url: &str, token: Option<AsciiMetadataValue>) {
+        let valid = &mut self.state.lock().valid;
+        match token {
+            Some(token) => valid.insert(url.to_owned(), token),
+            None => valid.remove(url),
+        };
     }
 
     /// The password of the last login that has succeeded.

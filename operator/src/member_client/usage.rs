@@ -19,7 +19,7 @@ impl Members {
     }
 
     async fn space(&self, url: &str) -> Result<Report, Error> {
-        let token = Token(self.login.as_ref().and_then(|login| login.token()));
+        let token = Token(self.login.as_ref().and_then(|login| login.token(url)));
         let service = super::Authorized::new(self.channel(url)?, token);
         let mut client =
             tonic::client::Grpc::new(service).max_decoding_message_size(REPORT_BYTES_MAX);

@@ -11,7 +11,6 @@ use tonic::transport::Channel;
 
 use super::changes::Change;
 use crate::cluster::accounts::{Accounts, Range};
-use crate::member_client::login::Login;
 use crate::member_client::{CALL, Error, Members, answer};
 
 /// Bytes of one response: the names of some ten thousand users.
@@ -36,7 +35,7 @@ impl Client {
         let service = AuthClient::new(members.channel(url)?);
         Ok(Self {
             service: service.max_decoding_message_size(RESPONSE_BYTES_MAX),
-            token: members.login().and_then(Login::token),
+            token: members.login().and_then(|login| login.token(url)),
         })
     }
 
