@@ -201,6 +201,10 @@ fn saved(settings: &Settings) -> Vec<(&'static str, Vec<u8>)> {
     files
 }
 
+/// Flags that only Quorate has, so there is nothing to compare.
+const OWN_FLAGS: &[&str] =
+    &["auto-defrag", "hold-cluster-version", "index-cache-min-bytes", "usage"];
+
 /// The flags in the help of either program, with the types of their defaults.
 fn flags() -> BTreeMap<String, Type> {
     let mut flags = BTreeMap::new();
@@ -218,7 +222,7 @@ fn flags() -> BTreeMap<String, Type> {
                 // A flag of a former version, which etcd does not have.
                 _ if default.starts_with('(') => continue,
                 _ if name == "version" || name.starts_with("quorate-") => continue,
-                _ if name == "hold-cluster-version" => continue,
+                _ if OWN_FLAGS.contains(&name) => continue,
                 "true" | "false" => Type::Switch,
                 _ if name == "memory-mlock" => Type::Switch,
                 _ if name == "heartbeat-interval" || name == "election-timeout" => Type::Number,
