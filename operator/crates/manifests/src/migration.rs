@@ -3,8 +3,8 @@
 
 mod client_port;
 
+use core::net::SocketAddr;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 use crd::{QuorateBackup, QuorateBackupSpec, QuorateCluster, Store, Transport};
 use k8s_openapi::api::core::v1::{Container, Pod, Service, ServicePort};
