@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use crate::build::{self, Built, Part, TestProgram};
 use crate::runner::{self, Settings};
 use crate::{Result, git, packaged, releases, speed, suites, tools};
-use table::{APPLICATIONS, LONG_SUITES, LongSuite, Member, Seeds, UPGRADE};
+use table::{APPLICATIONS, LONG_SUITES, LongSuite, MIGRATION, Member, Seeds, UPGRADE};
 
 /// No round starts if less than this is left of the budget.
 const ROUND_AT_LEAST: Duration = Duration::from_secs(10);
@@ -134,6 +134,9 @@ fn without_failpoints(suites: &[&LongSuite]) -> Result<Built> {
     let mut tools = suites::tools_of_packages(&packages);
     if runs(APPLICATIONS) {
         tools.extend(packaged::APPLICATIONS);
+    }
+    if runs(MIGRATION) {
+        tools.extend(tools::MIGRATION);
     }
     // A test without its tool is reported as skipped.
     let (built, _missing) = suites::prepare(&tools)?;

@@ -333,10 +333,10 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
     },
     // Clusters of each version of etcd with 1 GB move to Quorate, back, and to Quorate again.
     LongSuite {
-        name: "migration",
+        name: MIGRATION,
         packages: &["e2e"],
         only: &["migration::long::"],
-        seeds: Seeds::None,
+        seeds: Seeds::Usual { most: 6 },
         cases: 0,
         environment: &[],
         at_once: 1,
@@ -350,7 +350,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         name: "operator-migration",
         packages: &["kubetest"],
         only: &["long_migration::"],
-        seeds: Seeds::None,
+        seeds: Seeds::Usual { most: 2 },
         cases: 0,
         environment: &[],
         at_once: 1,
@@ -494,3 +494,6 @@ pub(super) const UPGRADE: &str = "upgrade";
 
 /// The suite that needs [`crate::packaged::APPLICATIONS`].
 pub(super) const APPLICATIONS: &str = "applications";
+
+/// The suite that needs [`crate::tools::MIGRATION`].
+pub(super) const MIGRATION: &str = "migration";
