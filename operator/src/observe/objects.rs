@@ -56,7 +56,8 @@ pub(crate) async fn read_again(
     cached: Reconciliation,
 ) -> Result<Option<(ClusterObjects, MemberResponses)>, Error> {
     let read = async {
-        let fresh = fresh_objects(&scope.context.client, &scope.key).await;
+        // Boxed: this future has room for five responses, and each caller would copy it on its stack.
+        let fresh = Box::pin(fresh_objects(&scope.context.client, &scope.key)).await;
         fresh.map_err(api_error("read the cluster"))
     };
     let Some(mut fresh) = within("reading the objects", read).await? else {
