@@ -141,7 +141,7 @@ fn the_documentation_explains_the_planners_reasons() {
     let reasons: Vec<_> = rows.filter_map(|row| row.split('`').next()).collect();
     assert!(reasons.len() >= 10, "{reasons:?}");
     for reason in &reasons {
-        let known = ["Refused", "AuthPending"].contains(reason)
+        let known = ["Refused", "AuthPending", "TokenKeyChanged"].contains(reason)
             || source.contains(&format!("\"{reason}\""));
         assert!(known, "{reason}");
     }
