@@ -53,14 +53,26 @@ pub enum Breakage {
     LateRevoke,
 }
 
+/// The faults of a run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Scenario {
+    /// All kinds, chosen by the seed.
+    #[default]
+    Random,
+    /// Only a full disk or a hanging disk under the leader's database. Another member must lead
+    /// before they end.
+    DatabasesFail,
+    /// One of three members is cut off during two membership changes. It then receives both at once,
+    /// and loses power while it writes them. Random faults lead there in few seeds.
+    TornChanges,
+}
+
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options {
     pub breakage: Breakage,
     /// Print each line of the trace to standard error.
     pub print: bool,
-    /// The only faults are a full disk or a hanging disk under the leader's database. Another
-    /// member must lead before they end.
-    pub only_databases_fail: bool,
+    pub scenario: Scenario,
 }
 
 /// Runs one seed.

@@ -20,10 +20,17 @@ use crate::properties::{Checked, ClientRequest, Operation, Properties, Violation
 use crate::recovery::{self, Origin};
 use crate::report::{Counters, Failure, Report};
 use crate::trace::Trace;
-use crate::{Breakage, MILLISECOND_US, Options, SECOND_US};
+use crate::{Breakage, MILLISECOND_US, Options, SECOND_US, Scenario};
 
 /// No faults before this time, so that a leader is elected first.
 const FAULTS_FROM_US: u64 = 3 * SECOND_US;
+
+/// The operator begins its membership changes here.
+const OPERATOR_FROM_US: u64 = 10 * SECOND_US;
+
+/// The operator needs less than this to add a learner and to promote it, and has not removed a
+/// member yet.
+const TWO_CHANGES_US: u64 = 2500 * MILLISECOND_US;
 
 /// Faults end here, and the cluster recovers.
 const FAULTS_TO_US: u64 = 60 * SECOND_US;
@@ -223,6 +230,7 @@ impl World {
     pub(crate) fn new(seed: u64, options: Options) -> World {
         let mut rng = SeededRng::new(seed);
         let members = match rng.below(8) {
+            _ if options.scenario == Scenario::TornChanges => 3,
             0 => 1,
             1 | 2 => 5,
             _ => 3,
@@ -298,13 +306,14 @@ impl World {
             let delay = SECOND_US + self.rng.below(SECOND_US);
             self.after(delay, Event::Client(client));
         }
-        self.after(FAULTS_FROM_US, Event::Fault);
+        let tears_changes = self.options.scenario == Scenario::TornChanges;
+        self.after(if tears_changes { OPERATOR_FROM_US } else { FAULTS_FROM_US }, Event::Fault);
         self.after(FAULTS_TO_US, Event::EndOfFaults);
-        if self.rng.one_in(2) {
+        if self.rng.one_in(2) || tears_changes {
             let newcomer = MemberId(self.members + 1);
             self.plan = Plan::AddLearner(newcomer);
         }
-        self.after(10 * SECOND_US, Event::Operator);
+        self.after(OPERATOR_FROM_US, Event::Operator);
         Ok(())
     }
 
@@ -731,10 +740,15 @@ impl World {
         if self.now_us >= FAULTS_TO_US {
             return Ok(());
         }
-        if self.options.only_databases_fail {
-            self.fail_database_of_leader();
-            return Ok(());
+        match self.options.scenario {
+            Scenario::Random => return self.random_fault(),
+            Scenario::DatabasesFail => self.fail_database_of_leader(),
+            Scenario::TornChanges => self.cut_off_follower(),
         }
+        Ok(())
+    }
+
+    fn random_fault(&mut self) -> Checked {
         let delay = faults::gap_us(&mut self.rng);
         self.after(delay, Event::Fault);
         let fault = Fault::any(&mut self.rng);
@@ -838,6 +852,14 @@ impl World {
         })
     }
 
+    fn cut_off_follower(&mut self) {
+        let ids: Vec<MemberId> = self.machines.keys().copied().collect();
+        let leader = self.leader();
+        let follower = ids.iter().copied().find(|id| Some(*id) != leader);
+        self.network.cut(follower.as_slice(), &ids, true);
+        self.after(TWO_CHANGES_US, Event::Heal);
+    }
+
     fn fail_database_of_leader(&mut self) {
         self.after(LEADER_FAILS_EACH_US, Event::Fault);
         let Some(leader) = self.leader() else {
@@ -852,7 +874,7 @@ impl World {
     fn database_works(&mut self, id: MemberId) -> Checked {
         self.machine(id).database = Database::Works;
         let has_healed = self.now_us > FAULTS_TO_US;
-        if !self.options.only_databases_fail || self.members == 1 || has_healed {
+        if self.options.scenario != Scenario::DatabasesFail || self.members == 1 || has_healed {
             return Ok(());
         }
         if self.leader().is_none_or(|leader| leader == id) {

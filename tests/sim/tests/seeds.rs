@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use sim::{Breakage, Failure, Options, Report, run};
+use sim::{Breakage, Failure, Options, Report, Scenario, run};
 
 /// Seeds of `make test`. `QUORATE_SEED_FIRST` selects others, `QUORATE_SEEDS` another number of
 /// them, `QUORATE_SEED` a single one.
@@ -61,9 +61,6 @@ fn seeds_hold_all_properties() {
     let fetches: u64 = reports(&runs).map(|r| r.counters.fetches).sum();
     let seeds = seeds.len() as u64;
     if seeds >= SEEDS {
-        let has_torn_changes = happened.contains_key("torn changes");
-        // It is rare, so only the usual seeds are known to have it.
-        assert!(has_torn_changes || first != 0, "{happened:?}");
         assert!(installed > 0, "no snapshot was installed");
         assert!(inside > 0, "no snapshot replaced uncommitted entries");
         assert!(fetches > 0, "no entries were read from the WAL for a peer");
@@ -91,7 +88,7 @@ fn the_same_seed_gives_the_same_trace() {
 
 #[test]
 fn a_leader_that_cannot_write_its_database_is_replaced() {
-    let options = Options { only_databases_fail: true, ..Options::default() };
+    let options = Options { scenario: Scenario::DatabasesFail, ..Options::default() };
     let mut leaders_replaced = 0;
     for seed in 0..6 {
         match run(seed, options) {
@@ -100,6 +97,13 @@ fn a_leader_that_cannot_write_its_database_is_replaced() {
         }
     }
     assert!(leaders_replaced >= 12, "{leaders_replaced}");
+}
+
+#[test]
+fn a_member_restarts_after_a_torn_write_of_two_membership_changes() {
+    let options = Options { scenario: Scenario::TornChanges, ..Options::default() };
+    let report = run(0, options).unwrap_or_else(|failure| panic!("{failure}"));
+    assert!(report.counters.faults.contains_key("torn changes"), "{report:?}");
 }
 
 #[test]
