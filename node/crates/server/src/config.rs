@@ -307,6 +307,13 @@ impl Default for Transport {
 }
 
 impl Storage {
+    /// An automatic defragmentation may increase the part in use up to this. Nearer to the quota, the
+    /// room for writes must not shrink.
+    #[must_use]
+    pub fn reclaimed_bytes_max(&self) -> u64 {
+        self.quota_bytes.map_or(u64::MAX, |quota| quota / 5 * 4)
+    }
+
     /// `<data-dir>/member`
     pub(crate) fn member_dir(&self) -> PathBuf {
         self.data_dir.join("member")

@@ -114,11 +114,11 @@ fn check_index(backend: &Backend, index: u64) -> Result<(), String> {
     }
 }
 
-/// Checks and installs a received database in one step. The simulation calls this, too.
+/// Checks and installs a received database in one step.
 ///
 /// # Errors
 /// The received database cannot be used.
-pub fn install_received(
+pub(crate) fn install_received(
     disk: &Arc<dyn Disk>,
     config: &Config,
     received: &Path,

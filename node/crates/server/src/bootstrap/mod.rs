@@ -37,8 +37,9 @@ use platform::Disk;
 pub use crate::bootstrap::bootstrapped::{Bootstrapped, Source};
 pub use crate::bootstrap::database::quota;
 pub use crate::bootstrap::error::Error;
-pub use crate::bootstrap::install_database::install_received;
-pub(crate) use crate::bootstrap::install_database::{CheckedDatabase, check_received};
+pub(crate) use crate::bootstrap::install_database::{
+    CheckedDatabase, check_received, install_received,
+};
 pub use crate::bootstrap::progress::progress;
 pub(crate) use crate::bootstrap::progress::set_progress;
 use crate::config::Config;

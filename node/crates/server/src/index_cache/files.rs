@@ -24,14 +24,15 @@ const DISK_FREE_BYTES_MIN: u64 = 256 << 20;
 /// the database was written later, the start compares it with the cache.
 const COMMIT_TIME_MAX: Duration = Duration::from_secs(2);
 
-pub(crate) struct Files {
+/// The files of one member.
+pub struct Files {
     disk: Arc<dyn Disk>,
     pub(super) config: Storage,
 }
 
 impl Files {
     /// Opens nothing yet.
-    pub(crate) fn new(disk: Arc<dyn Disk>, config: Storage) -> Files {
+    pub fn new(disk: Arc<dyn Disk>, config: Storage) -> Files {
         Files { disk, config }
     }
 

@@ -94,8 +94,7 @@ impl Control {
     pub(crate) fn new(config: &config::Storage) -> Control {
         Control {
             locks_memory: config.memory_mlock,
-            // Nearer to the quota, the room for writes must not shrink.
-            reclaimed_bytes_max: config.quota_bytes.map_or(u64::MAX, |quota| quota / 5 * 4),
+            reclaimed_bytes_max: config.reclaimed_bytes_max(),
             ..Control::default()
         }
     }

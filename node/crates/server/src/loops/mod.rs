@@ -31,7 +31,7 @@ pub(crate) mod log_hold;
 pub(crate) mod raft_client;
 pub(crate) mod raft_inbox;
 pub mod raft_loop;
-pub(crate) mod received_databases;
+pub mod received_databases;
 pub mod snapshot_writer;
 pub mod snapshots;
 #[cfg(test)]
