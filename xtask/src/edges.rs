@@ -196,6 +196,7 @@ pub(crate) const CRATES: &[Crate] = &[
         &[
             "api",
             "apply",
+            "auth",
             "backend",
             "lease",
             "membership",

@@ -12,6 +12,8 @@ pub(crate) enum Fault {
     PowerCutOfAll,
     /// One member's process is killed. Its disk keeps all that was written.
     Kill,
+    /// One member is stopped with SIGTERM.
+    Stop,
     /// The network splits into two parts.
     Partition,
     /// One member receives no messages, or its messages do not arrive.
@@ -36,12 +38,14 @@ pub(crate) enum Fault {
 }
 
 /// The possible faults. Those that find the most bugs are listed twice.
-const KINDS: [Fault; 19] = [
+const KINDS: [Fault; 21] = [
     Fault::PowerCut,
     Fault::PowerCut,
     Fault::PowerCutOfAll,
     Fault::PowerCutOfAll,
     Fault::Kill,
+    Fault::Stop,
+    Fault::Stop,
     Fault::Partition,
     Fault::OneWay,
     Fault::LeaderCutOff,
@@ -70,6 +74,7 @@ impl Fault {
             Fault::PowerCut => "power cut",
             Fault::PowerCutOfAll => "power cut of all",
             Fault::Kill => "kill",
+            Fault::Stop => "stop",
             Fault::Partition => "partition",
             Fault::OneWay => "one-way cut",
             Fault::LeaderCutOff => "leader cut off",

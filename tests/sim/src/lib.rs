@@ -1,15 +1,17 @@
 //! Deterministic simulation of a whole cluster.
 //!
-//! The production crates (raftnode, wal, snap, backend, mvcc, membership, apply, and from `server`
-//! the bootstrap from a disk and the WAL writer) run on a disk that loses what was not synced. A
-//! simulated network loses, delays, duplicates and reorders their messages. There is one event
-//! queue and one random number generator, so a seed determines every line of the trace.
+//! The production crates (raftnode, wal, snap, backend, mvcc, lease, auth, membership, apply, and
+//! from `server` the bootstrap, the writers of the WAL and of snapshots, the index cache and the
+//! reception of databases) run on a disk that loses what was not synced. A simulated network loses,
+//! delays, duplicates and reorders their messages. There is one event queue and one random number
+//! generator, so a seed determines every line of the trace.
 //!
 //! ```text
-//!   clients ──▶ members ◀──▶ network        faults: power cuts, kills, partitions, slow disks,
-//!                 │  ▲                              pauses, loss, transfers, membership changes
-//!                 ▼  │
-//!               MemDisk                     properties: observe all members
+//!   workloads ── calls ──▶ members ◀──▶ network     faults: power cuts, kills, partitions, slow
+//!       │                    │  ▲                           disks, pauses, loss, transfers,
+//!       │ replies            ▼  │                           membership changes
+//!       ▼                  MemDisk
+//!   properties ◀── model ◀── committed log          settings: drawn from the seed
 //! ```
 //!
 //! A run has two phases. For a minute, faults occur every few seconds and the properties must hold.
@@ -17,16 +19,21 @@
 //! must have the same state.
 //!
 //! Not covered: sockets, threads, real time, and the event loops of `server`; the queues in
-//! `member.rs` take their place.
+//! `member.rs` take their place. Only `world` uses that module. `tests/sim/README.md` lists the
+//! workloads and the properties.
 #![forbid(unsafe_code)]
 
+mod calls;
 mod faults;
 mod member;
+mod model;
 mod network;
 mod properties;
 mod recovery;
 mod report;
+mod settings;
 mod trace;
+mod workloads;
 mod world;
 
 pub use properties::Violation;
@@ -35,6 +42,15 @@ pub use report::{Counters, Failure, Report};
 /// Simulated time is counted in microseconds.
 const MILLISECOND_US: u64 = 1000;
 const SECOND_US: u64 = 1_000_000;
+
+/// Faults end here, and the cluster recovers.
+const FAULTS_TO_US: u64 = 60 * SECOND_US;
+
+/// Clients renew their leases until here, so that all leases expire before the run ends.
+const LEASES_TO_US: u64 = 66 * SECOND_US;
+
+/// Clients send requests until here.
+const CLIENTS_TO_US: u64 = 72 * SECOND_US;
 
 /// A deliberate bug, to prove that the simulation detects it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -51,6 +67,20 @@ pub enum Breakage {
     RepeatedProposal,
     /// The revoke of an expired lease is sent to the current leader, which may have renewed it.
     LateRevoke,
+    /// The clock of leases runs at twice the speed.
+    FastLeaseClock,
+    /// A transaction that only reads or compares gets no read index.
+    StaleTxn,
+    /// Tokens and permissions of reads are not checked.
+    ReadWithoutPermission,
+    /// A watch stream drops events while its client does not read.
+    DroppedEvents,
+    /// A compaction deletes a record that it must keep.
+    LostRecord,
+    /// A compaction changes a value on one member.
+    ChangedRecord,
+    /// The applier raises NOSPACE after any transaction.
+    FalseAlarm,
 }
 
 /// The faults of a run.
@@ -73,6 +103,9 @@ pub struct Options {
     /// Print each line of the trace to standard error.
     pub print: bool,
     pub scenario: Scenario,
+    /// Properties of leases and stores that are not checked, so that a deliberate bug reaches
+    /// another one.
+    pub unchecked: &'static [&'static str],
 }
 
 /// Runs one seed.

@@ -8,18 +8,24 @@
 //!     │             └─▶ apply queue ─ delay ─▶ apply ─▶ responses, conf results, applied
 //!     └────────────────────────────────────────────────────────────┘
 //! ```
+//!
+//! `serving` handles calls, `streams` watches, and `upkeep` the work next to the applier. They only
+//! schedule functions of the product.
+
+mod serving;
+mod streams;
+mod upkeep;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use apply::{Applier, Response};
+use apply::Applier;
 use backend::Committer;
 use bytes::Bytes;
-use lease::{LeaseId, Renewal};
+use lease::LeaseId;
 use membership::Membership;
-use mvcc::{COMPACT_STEP_RECORDS, HASH_STEP_RECORDS};
 use platform::{Disk, Rng, SeededRng};
 use prost::Message as _;
 use raftnode::{
@@ -27,31 +33,31 @@ use raftnode::{
     Role, SnapshotReady, SnapshotSent, Stop,
 };
 use raftpb::{ConfChange, ConfState, Entry, MemberId, Message, MessageType, Snapshot};
-use server::bootstrap::{self, Bootstrapped};
+use server::bootstrap::Bootstrapped;
 use server::config::Config as ServerConfig;
+use server::index_cache::{Files, IndexCache};
 use server::loops::raft_loop::ticks_due;
+use server::loops::received_databases::{Incoming, ReceivedDatabases, Rejected};
 use server::loops::snapshot_writer::{OwnSnapshot, SnapshotWriter};
 use server::loops::snapshots;
 use server::loops::wal_writer::{WalJob, WalWriter};
 use testplatform::MemDisk;
 
+use self::streams::{Flag, Stream};
+use self::upkeep::Defragmentation;
+use crate::calls::{Call, Reply};
 use crate::faults::Database;
-use crate::properties::{Checked, CheckedResponse, ClientRequest, Mirror, Properties, Violation};
+use crate::properties::{Checked, Mirror, Properties, Violation};
 use crate::recovery;
 use crate::report::Counters;
+use crate::settings::Settings;
 use crate::trace::Trace;
 use crate::{Breakage, MILLISECOND_US};
-
-/// Size of the log in memory (8 MiB in production): so small that entries for peers are often read
-/// from the WAL.
-const LOG_BYTES_MAX: u64 = 2 << 10;
 
 const TICK: Duration = Duration::from_millis(100);
 
 /// Time between two checks for expired leases.
 const LEASE_INTERVAL_US: u64 = lease::EXPIRY_CHECK_INTERVAL.as_micros() as u64;
-
-const LEASE_TTL_SECONDS: i64 = 4;
 
 /// A new leader extends all leases by an election timeout.
 const LEASE_EXTENSION: Duration = Duration::from_secs(1);
@@ -59,28 +65,12 @@ const LEASE_EXTENSION: Duration = Duration::from_secs(1);
 /// The longest time that the file of an own snapshot takes.
 const SNAPSHOT_WRITE_US_MAX: u64 = 500 * MILLISECOND_US;
 
-/// Entries that the applier takes at a time.
-const APPLY_BATCH: usize = 64;
-
 /// Identifies the request of a client that waits for its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Waiter {
     pub client: usize,
     /// Number of the request among those of the client.
     pub operation: u64,
-}
-
-/// A member's response to a client.
-#[derive(Debug, Clone)]
-pub(crate) enum Reply {
-    /// The request was executed, and its response can be checked.
-    Done(CheckedResponse),
-    /// The request was executed. Its response contains nothing to check.
-    Ok,
-    /// The TTL of a granted or renewed lease in seconds; 0 if the lease does not exist.
-    Lease(i64),
-    /// The request was not executed.
-    Failed,
 }
 
 /// An event of one member.
@@ -108,6 +98,16 @@ pub(crate) enum Local {
     SnapshotReady(SnapshotReady),
     /// The transfer of a snapshot has ended.
     SnapshotSent(SnapshotSent),
+    /// The hub has responses for the watch stream of this client.
+    Stream(usize),
+    /// Watchers wait to catch up.
+    SyncWatchers,
+    /// The next step of a compaction is due.
+    Compact,
+    /// The next step of a defragmentation is due.
+    Defragment,
+    /// The periodic tasks are due.
+    Upkeep,
 }
 
 /// A request of a member to the simulation.
@@ -118,7 +118,7 @@ pub(crate) enum Action {
     /// Send a message to a peer.
     Send(Message),
     /// Send a snapshot to a peer: the message and the database.
-    SendSnapshot(Message, Bytes),
+    SendSnapshot(Message, backend::Snapshot),
     /// Send a response to a client.
     Reply(Waiter, Reply),
     /// The member stops.
@@ -129,6 +129,7 @@ pub(crate) enum Action {
 #[derive(Debug)]
 pub(crate) struct Context<'a> {
     pub now_us: u64,
+    pub settings: &'a Settings,
     pub rng: &'a mut SeededRng,
     pub properties: &'a mut Properties,
     pub trace: &'a mut Trace,
@@ -142,10 +143,16 @@ pub(crate) struct Context<'a> {
     pub database: Database,
 }
 
-/// The read that is executed once the read index is applied.
-enum Read {
-    Key(Bytes),
-    Renew(LeaseId),
+impl Context<'_> {
+    fn after_step_pause(&mut self, local: Local) {
+        let delay = self.rng.below(self.settings.step_pause_us_max);
+        self.actions.push(Action::After(delay, local));
+    }
+
+    fn lease_clock(&self) -> Duration {
+        let speed = if self.breakage == Breakage::FastLeaseClock { 2 } else { 1 };
+        Duration::from_micros(speed * self.now_us)
+    }
 }
 
 enum ApplyJob {
@@ -181,14 +188,24 @@ pub(crate) struct Running {
     mirror: Mirror,
     waiting: BTreeMap<u64, Waiter>,
     retries: Vec<Proposal>,
-    reads: BTreeMap<u64, (Waiter, Read)>,
-    reads_confirmed: BTreeMap<(u64, u64), (Waiter, Read)>,
+    reads: BTreeMap<u64, (Waiter, Call)>,
+    reads_confirmed: BTreeMap<(u64, u64), (Waiter, Call)>,
     next_request: u64,
     /// Index of the last snapshot. `snapshot_pending` is the index of the next one, which waits for
     /// a commit of the database.
     snapshot_last: u64,
     snapshot_pending: Option<u64>,
+    /// The databases that are pinned for peers until raft sends their messages.
     sending: BTreeMap<MemberId, backend::Snapshot>,
+    received: ReceivedDatabases,
+    /// By the number of the transfer.
+    incoming: BTreeMap<u64, Incoming>,
+    /// By client.
+    streams: BTreeMap<usize, Stream>,
+    must_sync_watchers: Flag,
+    compaction_due: bool,
+    defragmentation: Option<Defragmentation>,
+    index_cache: IndexCache,
 }
 
 impl Running {
@@ -200,8 +217,20 @@ impl Running {
         bootstrapped: Bootstrapped,
         context: &mut Context<'_>,
     ) -> Checked<Running> {
-        let config = recovery::config();
-        let Bootstrapped { mut wal, snapshotter, recovered, applier, committer, .. } = bootstrapped;
+        let config = recovery::config(context.settings);
+        let Bootstrapped {
+            mut wal, snapshotter, recovered, applier, committer, loaded_cache, ..
+        } = bootstrapped;
+        let files: Arc<dyn Disk> = Arc::new(disk.clone());
+        let index_cache =
+            IndexCache::new(Files::new(files.clone(), config.storage.clone()), loaded_cache);
+        index_cache.clean_up(applier.backend());
+        let received =
+            ReceivedDatabases::new(config.clone(), files, snapshotter.clone(), |_| Ok(u64::MAX));
+        let must_sync_watchers = Flag::default();
+        let hub = applier.mvcc().watch_hub();
+        hub.set_sync_waker(must_sync_watchers.wake());
+        hub.set_event_bytes_max(context.settings.event_bytes_max);
         wal.set_unsafe_no_fsync(context.breakage == Breakage::NoSync);
         let snapshot_writer = SnapshotWriter {
             snapshotter: snapshotter.clone(),
@@ -218,7 +247,7 @@ impl Running {
         let snapshot_last = recovered.snapshot_index;
         let seed = context.rng.next_u64();
         let mut raft_config = Config::new(id, Box::new(SeededRng::new(seed)));
-        raft_config.log_bytes_max = LOG_BYTES_MAX;
+        raft_config.log_bytes_max = context.settings.log_bytes_max;
         let election_ticks = raft_config.election_ticks;
         let last_change_but_one = conf_changes(&recovered.entries).rev().nth(1);
         let raft = RaftNode::new(raft_config, recovered)
@@ -257,7 +286,17 @@ impl Running {
             snapshot_last,
             snapshot_pending: None,
             sending: BTreeMap::new(),
+            received,
+            incoming: BTreeMap::new(),
+            streams: BTreeMap::new(),
+            must_sync_watchers,
+            compaction_due: false,
+            defragmentation: None,
+            index_cache,
         };
+        member.check_store(context)?;
+        member.schedule_compaction(context);
+        member.schedule_upkeep(context);
         member.schedule_tick(context);
         context.actions.push(Action::After(commit_us(context.rng), Local::Commit));
         context.actions.push(Action::After(LEASE_INTERVAL_US, Local::Leases));
@@ -282,6 +321,11 @@ impl Running {
             Local::SnapshotWritten => self.snapshot_written(context),
             Local::Apply => self.apply(context),
             Local::Commit => self.commit(context),
+            Local::Stream(client) => self.send_responses(client, context),
+            Local::SyncWatchers => self.sync_watchers(context),
+            Local::Compact => self.compact(context),
+            Local::Defragment => self.defragment(context),
+            Local::Upkeep => self.upkeep(context),
             Local::Leases => {
                 self.end_leases(context);
                 Ok(())
@@ -301,7 +345,6 @@ impl Running {
                 Ok(())
             }
             Local::SnapshotSent(sent) => {
-                self.sending.remove(&sent.peer);
                 self.inputs.snapshots_sent.push(sent);
                 self.schedule_turn(context);
                 Ok(())
@@ -314,20 +357,38 @@ impl Running {
         self.schedule_turn(context);
     }
 
-    /// Saves the received database, then passes the message on to raft.
-    pub(crate) fn receive_snapshot(
+    /// Takes the next piece of a database. After the empty one at its end, passes the message on to
+    /// raft. Returns false if the member rejects the database.
+    pub(crate) fn receive_piece(
         &mut self,
-        message: Message,
-        database: &[u8],
+        transfer: u64,
+        message: &Message,
+        piece: &[u8],
         context: &mut Context<'_>,
-    ) -> Checked {
-        let index = message.snapshot.as_ref().map_or(0, Snapshot::index);
-        self.wal
-            .snapshotter
-            .save_database(index, &mut &*database)
-            .map_err(|error| self.violation(&error))?;
-        self.receive(message, context);
-        Ok(())
+    ) -> Checked<bool> {
+        let snapshot = message.snapshot.as_ref().expect("it is the message of a snapshot");
+        let incoming = self.incoming.remove(&transfer);
+        let incoming = incoming.map_or_else(|| self.received.receive(snapshot.index()), Ok);
+        let result = incoming.and_then(|mut incoming| {
+            if piece.is_empty() {
+                self.received.finish(incoming, snapshot, self.id)?;
+                self.receive(message.clone(), context);
+            } else {
+                self.received.write(&mut incoming, piece)?;
+                self.incoming.insert(transfer, incoming);
+            }
+            Ok(())
+        });
+        match result {
+            Ok(()) => Ok(true),
+            Err(Rejected::Undecided | Rejected::NotListed(_)) => Ok(false),
+            Err(error) => Err(self.violation(&error)),
+        }
+    }
+
+    /// The connection of a transfer is closed.
+    pub(crate) fn drop_transfer(&mut self, transfer: u64) {
+        self.incoming.remove(&transfer);
     }
 
     /// The transport reports that `peer` is unreachable.
@@ -342,67 +403,17 @@ impl Running {
         self.schedule_turn(context);
     }
 
-    /// Handles a client's request.
-    pub(crate) fn request(
-        &mut self,
-        client_request: &ClientRequest,
-        waiter: Waiter,
-        context: &mut Context<'_>,
-    ) -> Checked {
-        let id = self.next_request();
-        let mut request = pb::InternalRaftRequest {
-            header: Some(pb::RequestHeader { id, ..pb::RequestHeader::default() }),
-            ..pb::InternalRaftRequest::default()
-        };
-        match client_request.clone() {
-            ClientRequest::Get { key } if context.breakage == Breakage::StaleRead => {
-                return self.complete_read(waiter, &Read::Key(key), context);
-            }
-            ClientRequest::Get { key } => {
-                self.read(id, waiter, Read::Key(key), context);
-                return Ok(());
-            }
-            // Only the leader renews leases. The client uses another member.
-            ClientRequest::Renew { .. } if self.leading.is_none() => {
-                context.actions.push(Action::Reply(waiter, Reply::Failed));
-                return Ok(());
-            }
-            ClientRequest::Renew { lease } => {
-                self.read(id, waiter, Read::Renew(LeaseId(lease)), context);
-                return Ok(());
-            }
-            ClientRequest::Grant { lease } => {
-                request.lease_grant =
-                    Some(pb::LeaseGrantRequest { id: lease, ttl: LEASE_TTL_SECONDS });
-            }
-            ClientRequest::Put { key, value } => {
-                request.put = Some(pb::PutRequest { key, value, ..pb::PutRequest::default() });
-            }
-            ClientRequest::Delete { key } => {
-                request.delete_range =
-                    Some(pb::DeleteRangeRequest { key, ..pb::DeleteRangeRequest::default() });
-            }
-            ClientRequest::Compact { revision } => {
-                request.compaction = Some(pb::CompactionRequest { revision, physical: false });
-            }
-        }
-        self.waiting.insert(id, waiter);
-        self.propose(id, Payload::Data(request.encode_to_vec().into()), context);
-        Ok(())
-    }
-
     /// Proposes many small writes, for which no client waits.
     pub(crate) fn flood(&mut self, writes: u64, context: &mut Context<'_>) {
         for number in 0..writes {
             let id = self.next_request();
             let request = pb::InternalRaftRequest {
-                header: Some(pb::RequestHeader { id, ..pb::RequestHeader::default() }),
                 put: Some(pb::PutRequest {
                     key: format!("flood{}", number % 8).into(),
                     value: id.to_string().into(),
                     ..pb::PutRequest::default()
                 }),
-                ..pb::InternalRaftRequest::default()
+                ..self.request_as_root(id)
             };
             self.propose(id, Payload::Data(request.encode_to_vec().into()), context);
         }
@@ -456,6 +467,22 @@ impl Running {
         true
     }
 
+    /// Drops the member after its process has ended: its destructors must remove no temporary file.
+    pub(crate) fn vanish(self, counters: &mut Counters) {
+        if self.applier.mvcc().is_compacting() {
+            counters.reach("end during a compaction");
+        }
+        let disk = self.disk.clone();
+        disk.inject(testplatform::Fault {
+            operation: testplatform::FaultOperation::Name,
+            after: 0,
+            forever: true,
+            os_error: 5,
+        });
+        drop(self);
+        disk.clear_faults();
+    }
+
     /// Simulates a power failure during writes: the current writes are incomplete and not synced.
     pub(crate) fn fail_during_write(&mut self, rng: &mut SeededRng) {
         let fault = testplatform::Fault {
@@ -477,12 +504,6 @@ impl Running {
     fn next_request(&mut self) -> u64 {
         self.next_request += 1;
         self.next_request
-    }
-
-    fn read(&mut self, id: u64, waiter: Waiter, read: Read, context: &mut Context<'_>) {
-        self.reads.insert(id, (waiter, read));
-        self.inputs.reads.push(id);
-        self.schedule_turn(context);
     }
 
     fn propose(&mut self, tag: u64, payload: Payload, context: &mut Context<'_>) {
@@ -513,7 +534,15 @@ impl Running {
     fn turn(&mut self, context: &mut Context<'_>) -> Checked {
         self.turn_due = false;
         let mut effects = Effects::default();
+        let snapshots = self.inputs.messages.iter().filter_map(|message| message.snapshot.as_ref());
+        let received: Vec<u64> = snapshots.map(Snapshot::index).collect();
         self.raft.turn_into(&mut self.inputs, &mut effects);
+        let accepted = effects.persist.as_ref().and_then(|persist| persist.snapshot.as_ref());
+        for index in received {
+            if accepted.is_none_or(|accepted| accepted.index() != index) {
+                self.received.ignored(index);
+            }
+        }
         self.execute(effects, context)
     }
 
@@ -523,7 +552,7 @@ impl Running {
         }
         for message in effects.messages {
             if message.msg_type == i32::from(MessageType::MsgSnap) {
-                self.send_snapshot(message, context)?;
+                self.send_snapshot(message, context);
                 continue;
             }
             if message.msg_type == i32::from(MessageType::MsgApp) {
@@ -535,6 +564,7 @@ impl Running {
             self.term = state.term;
             let is_leader = state.role == Role::Leader;
             self.leading = is_leader.then_some(state.term);
+            self.sending.retain(|_, _| is_leader);
             self.applier.lessor().demote(state.term - u64::from(is_leader));
             let leader = state.leader.unwrap_or_default();
             context.trace.line(
@@ -560,10 +590,12 @@ impl Running {
             };
             match read.result {
                 Ok(index) => drop(self.reads_confirmed.insert((index, read.tag), waiting_read)),
-                Err(_) => context.actions.push(Action::Reply(waiting_read.0, Reply::Failed)),
+                Err(_) => {
+                    context.actions.push(Action::Reply(waiting_read.0, Err(api::Error::NoLeader)))
+                }
             }
         }
-        self.complete_reads(context)?;
+        self.complete_reads(context);
         for dropped in effects.dropped {
             let can_retry = matches!(
                 dropped.reason,
@@ -572,7 +604,7 @@ impl Running {
             if can_retry && self.waiting.contains_key(&dropped.tag) {
                 self.retries.push(Proposal { tag: dropped.tag, payload: dropped.payload });
             } else if let Some(waiter) = self.waiting.remove(&dropped.tag) {
-                context.actions.push(Action::Reply(waiter, Reply::Failed));
+                context.actions.push(Action::Reply(waiter, Err(api::Error::NoLeader)));
             }
         }
         for peer in effects.snapshots_wanted {
@@ -697,8 +729,7 @@ impl Running {
     // ---- the applier ----
 
     fn schedule_apply(&mut self, context: &mut Context<'_>) {
-        let is_compacting = self.applier.mvcc().is_compacting();
-        if !self.apply_due && (!self.apply_queue.is_empty() || is_compacting) {
+        if !self.apply_due && !self.apply_queue.is_empty() {
             self.apply_due = true;
             let delay = 50 + context.rng.below(500);
             context.actions.push(Action::After(delay, Local::Apply));
@@ -714,7 +745,7 @@ impl Running {
             context.actions.push(Action::After(delay, Local::Apply));
             return Ok(());
         }
-        for _ in 0..APPLY_BATCH {
+        for _ in 0..context.settings.apply_batch {
             match self.apply_queue.pop_front() {
                 Some(ApplyJob::Entry(entry)) => self.apply_entry(&entry, context)?,
                 Some(ApplyJob::Install(snapshot)) => {
@@ -724,9 +755,10 @@ impl Running {
                 None => break,
             }
         }
-        self.compact().map_err(|error| self.violation(&error))?;
+        self.applier.mvcc().flush_watches();
+        self.schedule_compaction(context);
         self.snapshot_when_due();
-        self.complete_reads(context)?;
+        self.complete_reads(context);
         self.schedule_turn(context);
         self.schedule_apply(context);
         Ok(())
@@ -735,7 +767,7 @@ impl Running {
     fn apply_entry(&mut self, entry: &Entry, context: &mut Context<'_>) -> Checked {
         context.properties.check_applied(self.id, entry)?;
         let waiting = &self.waiting;
-        let now = Duration::from_micros(context.now_us);
+        let now = context.lease_clock();
         let outcome = self
             .applier
             .apply_entry(entry, &|request| waiting.contains_key(&request), now)
@@ -753,84 +785,43 @@ impl Running {
                 .push(ConfResult { index: entry.index, change: Some(conf.raft) });
         }
         self.inputs.applied = Some(entry.index);
+        let is_false_alarm =
+            context.breakage == Breakage::FalseAlarm && outcome.request_type == "Txn";
+        if outcome.hints.raise_no_space || is_false_alarm {
+            context.counters.reach("quota exceeded by the applier");
+            self.raise_no_space(context);
+        }
         let waiter = self.waiting.remove(&outcome.request_id);
         if let (Some(waiter), Some(result)) = (waiter, outcome.result) {
-            let written = |revision| {
-                Reply::Done(CheckedResponse::Written { request: outcome.request_id, revision })
-            };
-            let reply = match result {
-                Ok(mut response) => {
-                    let revision = response.header_mut().map_or(0, |header| header.revision);
-                    match response {
-                        Response::Put(_) | Response::DeleteRange(_) => written(revision),
-                        Response::LeaseGrant(granted) => Reply::Lease(granted.ttl),
-                        _ => Reply::Ok,
-                    }
-                }
-                Err(_) => Reply::Ok, // this revision was already compacted
-            };
-            context.actions.push(Action::Reply(waiter, reply));
+            context.actions.push(Action::Reply(waiter, result.map(serving::response_of)));
         }
         Ok(())
     }
 
     fn install(&mut self, snapshot: &Snapshot, context: &mut Context<'_>) -> Checked {
         let index = snapshot.index();
-        let received = self.wal.snapshotter.database_path(index);
-        let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
-        let applier = &mut self.applier;
-        let installed =
-            bootstrap::install_received(&disk, &self.config, &received, snapshot, applier);
-        self.committer = installed.map_err(|e| self.violation(&e))?;
+        self.committer.cancel_defragment();
+        let installed = self.received.install(snapshot, &mut self.applier);
+        self.committer = installed.map_err(|error| self.violation(&error))?;
         self.snapshot_last = index;
         self.snapshot_pending = None;
         self.inputs.snapshot_installed = Some(index);
         context.counters.snapshots_installed += 1;
-        context.trace.line(context.now_us, format_args!("n{} installed snapshot {index}", self.id));
-        Ok(())
-    }
-
-    fn compact(&mut self) -> Result<(), mvcc::Error> {
-        if self.applier.mvcc().is_compacting() {
-            self.applier.mvcc().compaction_hash_step(HASH_STEP_RECORDS)?;
-            let (mvcc, writer) = self.applier.mvcc_writer();
-            mvcc.compact_step(writer, COMPACT_STEP_RECORDS)?;
-            writer.end_local();
+        if !self.streams.is_empty() {
+            context.counters.reach("snapshot under a watch stream");
         }
-        Ok(())
+        context.trace.line(context.now_us, format_args!("n{} installed snapshot {index}", self.id));
+        self.check_store(context)
     }
 
-    fn complete_reads(&mut self, context: &mut Context<'_>) -> Checked {
+    fn complete_reads(&mut self, context: &mut Context<'_>) {
         let applied = self.applier.applied().index;
         while let Some(first) = self.reads_confirmed.first_entry()
             && first.key().0 <= applied
         {
-            let (waiter, read) = first.remove();
-            self.complete_read(waiter, &read, context)?;
+            let (waiter, call) = first.remove();
+            self.serve(&call, waiter, context);
         }
-        Ok(())
-    }
-
-    fn complete_read(&mut self, waiter: Waiter, read: &Read, context: &mut Context<'_>) -> Checked {
-        let key = match read {
-            Read::Key(key) => key,
-            Read::Renew(lease) => {
-                let now = Duration::from_micros(context.now_us);
-                let reply = match self.applier.lessor().renew(*lease, now) {
-                    Ok(Renewal::Renewed(seconds)) => Reply::Lease(seconds),
-                    Err(lease::Error::NotFound) => Reply::Lease(0),
-                    // The lease is being revoked, or another member leads.
-                    Ok(_) | Err(_) => Reply::Failed,
-                };
-                context.actions.push(Action::Reply(waiter, reply));
-                return Ok(());
-            }
-        };
-        let (found, revision) =
-            self.applier.mvcc().get(key, 0).map_err(|error| self.violation(&error))?;
-        let answer = CheckedResponse::Read { revision, value: found.map(|found| found.value) };
-        context.actions.push(Action::Reply(waiter, Reply::Done(answer)));
-        Ok(())
     }
 
     // ---- leases ----
@@ -842,7 +833,7 @@ impl Running {
         let Some(term) = lessor.primary_term() else {
             return;
         };
-        let now = Duration::from_micros(context.now_us);
+        let now = context.lease_clock();
         for lease in lessor.expired(now, lease::EXPIRED_PER_CHECK) {
             let delay = context.rng.below(20 * MILLISECOND_US);
             context.actions.push(Action::After(delay, Local::Revoke(lease, term)));
@@ -850,16 +841,15 @@ impl Running {
     }
 
     fn revoke(&mut self, lease: LeaseId, term: u64, context: &mut Context<'_>) {
-        let now = Duration::from_micros(context.now_us);
+        let now = context.lease_clock();
         let is_late = context.breakage == Breakage::LateRevoke;
         if !is_late && !self.applier.lessor().has_expired(lease, now) {
             return;
         }
         let id = self.next_request();
         let request = pb::InternalRaftRequest {
-            header: Some(pb::RequestHeader { id, ..pb::RequestHeader::default() }),
             lease_revoke: Some(pb::LeaseRevokeRequest { id: lease.0 }),
-            ..pb::InternalRaftRequest::default()
+            ..self.request_as_root(id)
         };
         let data = Bytes::from(request.encode_to_vec());
         let payload = if is_late { Payload::Data(data) } else { Payload::DataHere { data, term } };
@@ -958,23 +948,15 @@ impl Running {
         Ok(())
     }
 
-    fn send_snapshot(&mut self, message: Message, context: &mut Context<'_>) -> Checked {
+    fn send_snapshot(&mut self, message: Message, context: &mut Context<'_>) {
         let peer = MemberId(message.to);
         let index = message.snapshot.as_ref().map_or(0, Snapshot::index);
-        let Some(database) = self.sending.get(&peer).filter(|d| d.applied().index == index) else {
-            return Err(self.violation(&format!("no database at {index} for {peer}")));
-        };
-        let mut bytes = vec![0; usize::try_from(database.len()).unwrap_or(usize::MAX)];
-        let mut read = 0;
-        while read < bytes.len() {
-            let count = database
-                .read_at(read as u64, &mut bytes[read..])
-                .map_err(|error| self.violation(&error))?;
-            read += count;
-        }
+        let database = self.sending.remove(&peer);
+        context.actions.push(match database.filter(|pinned| pinned.applied().index == index) {
+            Some(database) => Action::SendSnapshot(message, database),
+            None => Action::After(0, Local::SnapshotSent(SnapshotSent { peer, index, ok: false })),
+        });
         context.counters.snapshots_sent += 1;
-        context.actions.push(Action::SendSnapshot(message, bytes.into()));
-        Ok(())
     }
 }
 

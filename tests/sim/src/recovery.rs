@@ -11,25 +11,22 @@ use server::bootstrap::{self, Bootstrapped, Start};
 use server::config::{Config, Storage};
 use testplatform::MemDisk;
 
+use crate::settings::Settings;
+
 /// An arbitrary cluster ID.
 const CLUSTER_ID: u64 = 0xc1;
 
-/// Segment size of the WAL: small, so that a run writes many segments.
-const WAL_SEGMENT_BYTES: u64 = 64 << 10;
-
-/// Entries between two snapshots (etcd: 10,000), so that a run takes many snapshots.
-const SNAPSHOT_ENTRIES: u64 = 200;
-
-/// Entries that stay in the log behind a snapshot (etcd: 5,000).
-const CATCH_UP_ENTRIES: u64 = 40;
-
 /// The configuration of all simulated members.
-pub(crate) fn config() -> Config {
+pub(crate) fn config(settings: &Settings) -> Config {
     let storage = Storage {
-        data_dir: PathBuf::from("/data"),
-        snapshot_count: SNAPSHOT_ENTRIES,
-        snapshot_catchup_entries: CATCH_UP_ENTRIES,
-        backend_batch_limit: 500,
+        // The index cache reads the free space of this path from the host, where it must not exist.
+        data_dir: PathBuf::from("/simulated-disk"),
+        snapshot_count: settings.snapshot_entries,
+        snapshot_catchup_entries: settings.catch_up_entries,
+        backend_batch_limit: settings.batch_changes,
+        quota_bytes: settings.quota_bytes,
+        auto_defrag: settings.auto_defrag,
+        index_cache_bytes_min: settings.index_cache_bytes_min,
         max_snapshots: 2,
         max_wals: 2,
         ..Storage::default()
@@ -54,9 +51,10 @@ pub(crate) fn start(
     members: &BTreeMap<MemberId, Member>,
     origin: Origin,
     removed: bool,
+    settings: &Settings,
 ) -> Result<Bootstrapped, bootstrap::Error> {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    let config = config();
+    let config = config(settings);
     let start = if removed {
         Start::Removed
     } else if bootstrap::has_log(disk.as_ref(), &config)? {
@@ -71,6 +69,12 @@ pub(crate) fn start(
         }
     };
     let mut bootstrapped = bootstrap::bootstrap(&disk, &config, start)?;
-    bootstrapped.wal.set_segment_bytes(WAL_SEGMENT_BYTES);
+    bootstrapped.wal.set_segment_bytes(settings.wal_segment_bytes);
     Ok(bootstrapped)
+}
+
+/// Whether the disk has a cache of the index. A start removes only one that contradicts the records.
+pub(crate) fn has_index_cache(disk: &MemDisk, settings: &Settings) -> bool {
+    let path = config(settings).storage.data_dir.join("member/index");
+    disk.exists(&path).unwrap_or(false)
 }

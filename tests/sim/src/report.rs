@@ -11,9 +11,11 @@ pub struct Counters {
     pub completed: u64,
     /// Those of `completed` after the faults had ended.
     pub completed_after_faults: u64,
+    /// The puts among those.
+    pub puts_after_faults: u64,
     /// Requests that timed out: they may have been applied or not.
     pub unknown: u64,
-    /// Requests that were certainly not applied.
+    /// Requests that were rejected.
     pub failed: u64,
     pub elections: u64,
     pub snapshots_written: u64,
@@ -35,6 +37,17 @@ pub struct Counters {
     pub changes: BTreeMap<&'static str, u64>,
     /// Leaders that could not write their database and were replaced.
     pub leaders_replaced: u64,
+    /// Events that watchers received.
+    pub events: u64,
+    /// How often each rare path was taken.
+    pub reached: BTreeMap<&'static str, u64>,
+}
+
+impl Counters {
+    /// Counts a rare path. `tests/seeds.rs` lists them.
+    pub(crate) fn reach(&mut self, path: &'static str) {
+        *self.reached.entry(path).or_default() += 1;
+    }
 }
 
 /// The result of a run in which all properties held.

@@ -1,26 +1,31 @@
 //! The simulated cluster: one queue of events, the members' machines, the clients and an operator.
 
+mod clients;
+mod transfers;
+
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use bytes::Bytes;
 use membership::Member;
 use platform::{Rng, SeededRng};
-use raftnode::{SnapshotSent, Stop};
+use raftnode::Stop;
 use raftpb::conf::Change;
-use raftpb::{MemberId, Message, MessageType, Snapshot};
+use raftpb::{MemberId, Message, MessageType};
 use server::bootstrap;
 use server::member::removed_member;
 use testplatform::MemDisk;
 
+use self::clients::{Caller, Listener};
+use self::transfers::Transfer;
 use crate::faults::{self, Database, Fault};
-use crate::member::{Action, Context, Local, Reply, Running, Waiter};
+use crate::member::{Action, Context, Local, Running, Waiter};
 use crate::network::Network;
-use crate::properties::{Checked, ClientRequest, Operation, Properties, Violation};
+use crate::properties::{Checked, Properties, Violation};
 use crate::recovery::{self, Origin};
 use crate::report::{Counters, Failure, Report};
+use crate::settings::Settings;
 use crate::trace::Trace;
-use crate::{Breakage, MILLISECOND_US, Options, SECOND_US, Scenario};
+use crate::{Breakage, FAULTS_TO_US, MILLISECOND_US, Options, SECOND_US, Scenario, workloads};
 
 /// No faults before this time, so that a leader is elected first.
 const FAULTS_FROM_US: u64 = 3 * SECOND_US;
@@ -32,44 +37,19 @@ const OPERATOR_FROM_US: u64 = 10 * SECOND_US;
 /// member yet.
 const TWO_CHANGES_US: u64 = 2500 * MILLISECOND_US;
 
-/// Faults end here, and the cluster recovers.
-const FAULTS_TO_US: u64 = 60 * SECOND_US;
-
 /// Time for the recovery, after which requests count as completed after the faults.
 const HEALING_US: u64 = 6 * SECOND_US;
-
-/// Clients send requests until here.
-const CLIENTS_TO_US: u64 = 72 * SECOND_US;
 
 /// The run ends here; until then the last requests may complete.
 const END_US: u64 = 76 * SECOND_US;
 
-/// Clients, each with one request at a time.
-const CLIENTS: usize = 6;
-
-/// Further clients, each of which holds a lease.
-const LEASE_HOLDERS: usize = 3;
-
-/// They renew their leases until here, so that all leases expire before the run ends.
-const LEASES_TO_US: u64 = 66 * SECOND_US;
-
-/// Longest time between two renewals of a lease.
-const RENEW_US: u64 = SECOND_US;
+/// Clients with a watch stream.
+const LISTENERS: usize = 3;
 
 /// Writes to a leader that is cut off. The next leader receives fewer writes, so that its snapshot
 /// ends within the log of the old leader.
 const TAIL_WRITES: u64 = 700;
 const OTHER_WRITES: u64 = 300;
-
-/// Number of keys that clients write and read.
-const KEYS: u64 = 12;
-
-/// The timeout of a client. It is shorter than etcd's request timeout, so that more requests
-/// overlap with faults.
-const CLIENT_TIMEOUT_US: u64 = 3 * SECOND_US;
-
-/// Longest time between a response and the next request.
-const THINK_US: u64 = 120 * MILLISECOND_US;
 
 /// Duration of an fsync, from and to.
 const SYNC_US: (u64, u64) = (MILLISECOND_US, 5 * MILLISECOND_US);
@@ -99,9 +79,10 @@ const LEADER_FAILS_EACH_US: u64 = 14 * SECOND_US;
 enum Event {
     Local(MemberId, u64, Local),
     Deliver(Message),
-    DeliverSnapshot(Message, Bytes, u64),
+    Piece(Box<Transfer>),
     Client(usize),
-    ClientTimeout(usize, u64),
+    ClientTimeout(Waiter),
+    Listener(usize),
     Fault,
     Restart(MemberId, u64),
     /// Ends the process of the member if it is still at this boot, with or without a power cut.
@@ -163,15 +144,6 @@ struct Machine {
     moves: bool,
 }
 
-#[derive(Default)]
-struct Client {
-    operation: u64,
-    pending: Option<Operation>,
-    sent_at_us: u64,
-    /// The lease that it holds.
-    lease: Option<i64>,
-}
-
 /// The current step of the operator's membership changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Plan {
@@ -199,6 +171,7 @@ impl Plan {
 pub(crate) struct World {
     seed: u64,
     options: Options,
+    settings: Settings,
     rng: SeededRng,
     now_us: u64,
     queue: BinaryHeap<Queued>,
@@ -206,14 +179,14 @@ pub(crate) struct World {
     machines: BTreeMap<MemberId, Machine>,
     /// The members that a joining member starts with.
     known: BTreeMap<MemberId, Member>,
-    members: u64,
     /// The address that the first of two members uses for the second, unless it is the original
     /// one.
     routes: BTreeMap<(MemberId, MemberId), u64>,
     network: Network,
-    clients: Vec<Client>,
-    values: u64,
-    leases: i64,
+    callers: Vec<Caller>,
+    listeners: Vec<Listener>,
+    /// The highest revision that a client has received.
+    revision_received: i64,
     plan: Plan,
     /// The members that have moved since the operator's last check.
     moved: Vec<MemberId>,
@@ -229,31 +202,26 @@ impl World {
     /// A new cluster of one, three or five members, depending on the seed.
     pub(crate) fn new(seed: u64, options: Options) -> World {
         let mut rng = SeededRng::new(seed);
-        let members = match rng.below(8) {
-            _ if options.scenario == Scenario::TornChanges => 3,
-            0 => 1,
-            1 | 2 => 5,
-            _ => 3,
-        };
+        let settings = Settings::draw(&mut rng, options.scenario);
         World {
             seed,
             options,
+            settings,
             rng,
             now_us: 0,
             queue: BinaryHeap::new(),
             queued: 0,
             machines: BTreeMap::new(),
             known: BTreeMap::new(),
-            members,
             routes: BTreeMap::new(),
             network: Network::default(),
-            clients: (0..CLIENTS + LEASE_HOLDERS).map(|_| Client::default()).collect(),
-            values: 0,
-            leases: 0,
+            callers: workloads::clients(&settings).into_iter().map(Caller::new).collect(),
+            listeners: (0..LISTENERS).map(|_| Listener::default()).collect(),
+            revision_received: 1,
             plan: Plan::Nothing,
             moved: Vec::new(),
             removed: None,
-            properties: Properties::default(),
+            properties: Properties::without(options.unchecked),
             counters: Counters::default(),
             trace: Trace::new(options.print),
         }
@@ -264,7 +232,7 @@ impl World {
         match self.run_checked() {
             Ok(()) => Ok(Report {
                 seed: self.seed,
-                members: self.members,
+                members: self.settings.members,
                 simulated_ms: self.now_us / MILLISECOND_US,
                 counters: self.counters,
                 committed: self.properties.committed(),
@@ -294,23 +262,28 @@ impl World {
     }
 
     fn begin(&mut self) -> Checked {
-        let first: Vec<Member> = (1..=self.members).map(member).collect();
+        let settings = self.settings;
+        self.line(format_args!("{settings:?}"));
+        let first: Vec<Member> = (1..=self.settings.members).map(member).collect();
         for member in first {
             self.add_machine(member.id, Origin::New);
             self.known.insert(member.id, member);
         }
-        for id in 1..=self.members {
+        for id in 1..=self.settings.members {
             self.start(MemberId(id))?;
         }
-        for client in 0..self.clients.len() {
+        for client in 0..self.callers.len() {
             let delay = SECOND_US + self.rng.below(SECOND_US);
             self.after(delay, Event::Client(client));
+        }
+        for client in 0..LISTENERS {
+            self.after(SECOND_US, Event::Listener(client));
         }
         let tears_changes = self.options.scenario == Scenario::TornChanges;
         self.after(if tears_changes { OPERATOR_FROM_US } else { FAULTS_FROM_US }, Event::Fault);
         self.after(FAULTS_TO_US, Event::EndOfFaults);
         if self.rng.one_in(2) || tears_changes {
-            let newcomer = MemberId(self.members + 1);
+            let newcomer = MemberId(self.settings.members + 1);
             self.plan = Plan::AddLearner(newcomer);
         }
         self.after(OPERATOR_FROM_US, Event::Operator);
@@ -321,14 +294,10 @@ impl World {
         match event {
             Event::Local(id, boot, local) => self.local(id, boot, local),
             Event::Deliver(message) => self.deliver(message),
-            Event::DeliverSnapshot(message, database, boot) => {
-                self.deliver_snapshot(message, database, boot)
-            }
-            Event::Client(client) => self.client(client),
-            Event::ClientTimeout(client, operation) => {
-                self.client_timeout(client, operation);
-                Ok(())
-            }
+            Event::Piece(transfer) => self.deliver_piece(transfer),
+            Event::Client(client) => self.call(client),
+            Event::ClientTimeout(waiter) => self.reply(waiter, &Err(api::Error::Timeout)),
+            Event::Listener(client) => self.listen(client),
             Event::Fault => self.fault(),
             Event::Restart(id, boot) => self.restart(id, boot),
             Event::End(id, boot) => {
@@ -405,17 +374,29 @@ impl World {
         let boot = machine.boot;
         let disk = machine.disk.clone();
         let origin = machine.origin;
-        let bootstrapped = match recovery::start(&disk, id, &self.known, origin, false) {
+        let had_cache = recovery::has_index_cache(&disk, &self.settings);
+        let start =
+            |removed| recovery::start(&disk, id, &self.known, origin, removed, &self.settings);
+        let bootstrapped = match start(false) {
             // The database contains the removal, but the others may still need the member's vote.
-            Err(bootstrap::Error::Removed { .. }) if self.may_be_removed(id) => {
-                recovery::start(&disk, id, &self.known, origin, true)
-            }
+            Err(bootstrap::Error::Removed { .. }) if self.may_be_removed(id) => start(true),
             bootstrapped => bootstrapped,
         };
         let bootstrapped = bootstrapped.map_err(|error| {
             let what = format!("{id} does not start from its disk: {error}");
             Violation::new("restart", what)
         })?;
+        if had_cache {
+            // The start would hide this by reading the records, but not for a large database.
+            if !recovery::has_index_cache(&disk, &self.settings) {
+                return Err(Violation::new(
+                    "index",
+                    format!("{id}: its cache contradicts its records"),
+                ));
+            }
+            let is_used = bootstrapped.loaded_cache.is_some();
+            self.counters.reach(if is_used { "start from the cache" } else { "cache rejected" });
+        }
         let mut context = self.context(id);
         let running = Running::start(id, boot, &disk, bootstrapped, &mut context)?;
         let actions = context.actions;
@@ -458,6 +439,7 @@ impl World {
         let database = machine.map_or(Database::Works, |machine| machine.database);
         Context {
             now_us: self.now_us,
+            settings: &self.settings,
             rng: &mut self.rng,
             properties: &mut self.properties,
             trace: &mut self.trace,
@@ -479,7 +461,10 @@ impl World {
             return Ok(());
         };
         let mut context = self.context(id);
+        let size_bytes = running.applier().backend().size_bytes();
+        context.properties.alarms.observe(id, size_bytes, context.settings.quota_bytes);
         let done = act(&mut running, &mut context);
+        running.schedule_streams(&mut context);
         let actions = context.actions;
         self.machine(id).running = Some(running);
         done?;
@@ -494,11 +479,7 @@ impl World {
                     self.after(delay, Event::Local(id, boot, local));
                 }
                 Action::Send(message) => self.send(message)?,
-                Action::SendSnapshot(message, database) => {
-                    let boot = self.machine(id).boot;
-                    let delay = 10 * MILLISECOND_US + self.rng.below(300 * MILLISECOND_US);
-                    self.after(delay, Event::DeliverSnapshot(message, database, boot));
-                }
+                Action::SendSnapshot(message, database) => self.begin_transfer(message, database),
                 Action::Reply(waiter, reply) => self.reply(waiter, &reply)?,
                 Action::Stop(Stop::Removed { index }) => {
                     self.line(format_args!("n{id} was removed at {index}"));
@@ -602,138 +583,6 @@ impl World {
         paused_to_us.checked_sub(self.now_us).filter(|us| *us > 0)
     }
 
-    fn deliver_snapshot(&mut self, message: Message, database: Bytes, boot: u64) -> Checked {
-        let from = MemberId(message.from);
-        let to = MemberId(message.to);
-        if let Some(paused_us) = self.paused_for(to) {
-            self.after(paused_us, Event::DeliverSnapshot(message, database, boot));
-            return Ok(());
-        }
-        let arrives = self.network.passes(from, to)
-            && self.network.passes(to, from)
-            && self.has_address_of(from, to)
-            && self.machines.get(&to).is_some_and(|m| m.running.is_some());
-        self.line(format_args!("n{from} → n{to} snapshot, arrives {arrives}"));
-        let index = message.snapshot.as_ref().map_or(0, Snapshot::index);
-        if arrives {
-            self.with(to, |member, context| member.receive_snapshot(message, &database, context))?;
-            // A member that receives a snapshot is busy with it for about this long.
-            if self.now_us < FAULTS_TO_US && self.rng.one_in(2) {
-                let boot = self.machine(to).boot;
-                let delay = self.rng.below(12 * MILLISECOND_US);
-                self.after(delay, Event::End(to, boot));
-            }
-        }
-        let sent = SnapshotSent { peer: to, index, ok: arrives };
-        self.after(MILLISECOND_US, Event::Local(from, boot, Local::SnapshotSent(sent)));
-        Ok(())
-    }
-
-    // ---- clients ----
-
-    fn client(&mut self, client: usize) -> Checked {
-        let to = if client < CLIENTS { CLIENTS_TO_US } else { LEASES_TO_US };
-        if self.now_us > to {
-            return Ok(());
-        }
-        let ids: Vec<MemberId> = self.machines.keys().copied().collect();
-        let id = ids[self.rng.below(ids.len() as u64) as usize];
-        let is_voter = |machine: &Machine| {
-            let running = machine.running.as_ref()?;
-            let membership = running.membership();
-            Some(membership.member(id).is_some_and(|member| !member.is_learner))
-        };
-        if is_voter(&self.machines[&id]) != Some(true) {
-            self.after(20 * MILLISECOND_US, Event::Client(client)); // retries with another member
-            return Ok(());
-        }
-        let request = self.random_request(client);
-        let operation = self.properties.send_request(request.clone());
-        let state = &mut self.clients[client];
-        state.operation += 1;
-        state.pending = Some(operation);
-        state.sent_at_us = self.now_us;
-        let waiter = Waiter { client, operation: state.operation };
-        self.line(format_args!("client {client} sends n{id} {request:?}"));
-        self.after(CLIENT_TIMEOUT_US, Event::ClientTimeout(client, waiter.operation));
-        self.with(id, |member, context| member.request(&request, waiter, context))
-    }
-
-    fn random_request(&mut self, client: usize) -> ClientRequest {
-        if client >= CLIENTS {
-            return match self.clients[client].lease {
-                Some(lease) => ClientRequest::Renew { lease },
-                None => {
-                    self.leases += 1;
-                    ClientRequest::Grant { lease: self.leases }
-                }
-            };
-        }
-        let key = Bytes::from(format!("key{}", self.rng.below(KEYS)));
-        match self.rng.below(200) {
-            0 => ClientRequest::Compact { revision: self.properties.model.revision() - 20 },
-            1..10 => ClientRequest::Delete { key },
-            10..100 => ClientRequest::Get { key },
-            _ => {
-                self.values += 1;
-                let size = if self.rng.one_in(20) { 2000 } else { 20 };
-                let value = format!("{client}-{}{}", self.values, "x".repeat(size));
-                ClientRequest::Put { key, value: value.into() }
-            }
-        }
-    }
-
-    fn reply(&mut self, waiter: Waiter, reply: &Reply) -> Checked {
-        let state = &mut self.clients[waiter.client];
-        if state.operation != waiter.operation {
-            return Ok(()); // the client has given up
-        }
-        let Some(operation) = state.pending.take() else {
-            return Ok(());
-        };
-        match reply {
-            Reply::Done(answer) => {
-                self.properties.check_response(&operation, answer)?;
-                self.counters.completed += 1;
-            }
-            Reply::Ok => self.counters.completed += 1,
-            Reply::Lease(seconds) => {
-                let (ClientRequest::Grant { lease } | ClientRequest::Renew { lease }) =
-                    operation.request
-                else {
-                    let what = format!("{:?} got the response of a lease", operation.request);
-                    return Err(Violation::new("leases", what));
-                };
-                // Some holders disappear without revoking their lease.
-                state.lease = (*seconds > 0 && !self.rng.one_in(10)).then_some(lease);
-                if *seconds > 0 {
-                    let until_us = state.sent_at_us + seconds.unsigned_abs() * SECOND_US;
-                    self.properties.lease_valid_until(lease, until_us)?;
-                    self.counters.leases_renewed += 1;
-                }
-            }
-            Reply::Failed => self.counters.failed += 1,
-        }
-        let has_healed = self.now_us > FAULTS_TO_US + HEALING_US;
-        if has_healed && !matches!(reply, Reply::Failed) {
-            self.counters.completed_after_faults += 1;
-        }
-        self.line(format_args!("client {} gets {reply:?}", waiter.client));
-        let is_renewed = matches!(reply, Reply::Lease(_));
-        let delay = self.rng.below(if is_renewed { RENEW_US } else { THINK_US });
-        self.after(delay, Event::Client(waiter.client));
-        Ok(())
-    }
-
-    fn client_timeout(&mut self, client: usize, operation: u64) {
-        let state = &mut self.clients[client];
-        if state.operation == operation && state.pending.take().is_some() {
-            self.counters.unknown += 1;
-            self.line(format_args!("client {client} times out"));
-            self.after(0, Event::Client(client));
-        }
-    }
-
     // ---- faults ----
 
     fn fault(&mut self) -> Checked {
@@ -764,6 +613,10 @@ impl World {
         match fault {
             Fault::PowerCut => self.end(target, true, duration),
             Fault::Kill => self.end(target, false, duration),
+            Fault::Stop => {
+                self.with(target, Running::stop)?;
+                self.end(target, false, duration);
+            }
             Fault::PowerCutOfAll => {
                 for id in ids {
                     let duration = duration / 4 + self.rng.below(SECOND_US);
@@ -874,7 +727,10 @@ impl World {
     fn database_works(&mut self, id: MemberId) -> Checked {
         self.machine(id).database = Database::Works;
         let has_healed = self.now_us > FAULTS_TO_US;
-        if self.options.scenario != Scenario::DatabasesFail || self.members == 1 || has_healed {
+        if self.options.scenario != Scenario::DatabasesFail
+            || self.settings.members == 1
+            || has_healed
+        {
             return Ok(());
         }
         if self.leader().is_none_or(|leader| leader == id) {
@@ -887,7 +743,7 @@ impl World {
 
     /// Ends a member's process, with or without a power cut, and schedules its restart.
     fn end(&mut self, id: MemberId, power: bool, duration: u64) {
-        let World { machines, rng, .. } = self;
+        let World { machines, rng, counters, .. } = self;
         let machine = machines.get_mut(&id).expect("it was added");
         let Some(mut running) = machine.running.take() else {
             return;
@@ -900,7 +756,7 @@ impl World {
         } else {
             machine.disk.kill();
         }
-        drop(running);
+        running.vanish(counters);
         machine.boot += 1;
         machine.paused_to_us = 0;
         let boot = machine.boot;
@@ -968,7 +824,9 @@ impl World {
                     self.start(id)?;
                     Plan::Promote(id)
                 }
-                Plan::Promote(_) => Plan::Remove(MemberId(1 + self.rng.below(self.members))),
+                Plan::Promote(_) => {
+                    Plan::Remove(MemberId(1 + self.rng.below(self.settings.members)))
+                }
                 Plan::Remove(id) => {
                     self.removed = Some(id);
                     self.after(0, Event::RemovedMember(id));
@@ -1037,10 +895,10 @@ impl World {
     /// Checks that the cluster serves clients and that all members have the same state.
     fn check_healed(&mut self) -> Checked {
         let not = |what: String| Err(Violation::new("healing", what));
-        if self.counters.completed_after_faults < 100 {
+        if self.counters.completed_after_faults < 100 || self.counters.puts_after_faults < 10 {
             return not(format!(
-                "{} requests were completed after the faults",
-                self.counters.completed_after_faults
+                "{} requests were completed after the faults, {} of them puts",
+                self.counters.completed_after_faults, self.counters.puts_after_faults
             ));
         }
         let Some(leader) = self.leader() else {
@@ -1048,7 +906,6 @@ impl World {
         };
         let members = self.machines[&leader].running.as_ref().map(Running::membership);
         let members = members.expect("a leader runs");
-        let expected = self.properties.model.existing();
         let conf_state = members.conf_state();
         let mut hash = None;
         for member in members.members() {
@@ -1071,27 +928,18 @@ impl World {
             if known.conf_state() != conf_state || running.conf_state() != *conf_state {
                 return not(format!("{id} has a different voter configuration than {leader}"));
             }
-            let found = contents(applier.mvcc()).map_err(|error| {
-                Violation::new("healing", format!("{id} cannot be read: {error}"))
-            })?;
-            if found != expected {
-                return not(format!("{id} has different keys than the committed log"));
-            }
             let leases = applier.lessor().count();
             if leases > 0 {
                 return not(format!("{id} still has {leases} leases that no client renews"));
             }
             let revision = applier.mvcc().revision();
-            if revision != self.properties.model.revision() {
-                return not(format!("{id} is at revision {revision}"));
+            let latest = self.properties.model.latest();
+            let compacted = applier.mvcc().compact_revision();
+            if revision != latest.revision || compacted != latest.compacted {
+                return not(format!("{id} is at revision {revision}, compacted at {compacted}"));
             }
-            let compared = applier.mvcc().compare(&|| true);
-            let difference =
-                compared.map_err(|error| Violation::new("healing", error.to_string()))?;
-            if let Some(difference) =
-                difference.filter(|found| *found != mvcc::Difference::default())
-            {
-                return not(format!("the index of {id} differs from its records: {difference:?}"));
+            if applier.mvcc().is_compacting() {
+                return not(format!("{id} has not finished its compactions"));
             }
             let (found, _) = applier
                 .mvcc()
@@ -1101,8 +949,9 @@ impl World {
             if *known != found.hash {
                 return not(format!("{id} has hash {}, others have {known}", found.hash));
             }
+            self.with(id, |member, context| member.check_store(context))?;
         }
-        Ok(())
+        self.check_watchers()
     }
 
     fn after(&mut self, delay_us: u64, event: Event) {
@@ -1113,16 +962,6 @@ impl World {
     fn line(&mut self, what: std::fmt::Arguments<'_>) {
         self.trace.line(self.now_us, what);
     }
-}
-
-fn contents(store: &mvcc::Mvcc) -> Result<BTreeMap<Bytes, Bytes>, mvcc::Error> {
-    let everything = api::etcdserverpb::RangeRequest {
-        key: Bytes::from_static(b"\0"),
-        range_end: Bytes::from_static(b"\0"),
-        ..api::etcdserverpb::RangeRequest::default()
-    };
-    let found = mvcc::range_request(store, &everything)?;
-    Ok(found.kvs.into_iter().map(|kv| (kv.key, kv.value)).collect())
 }
 
 fn member(id: u64) -> Member {

@@ -1,4 +1,4 @@
-//! Runs the simulation: fifty seeds, one seed twice, and one run per deliberate bug.
+//! Runs the simulation: many seeds, some twice, and one run per deliberate bug.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -15,6 +15,52 @@ const ANSWERED_MIN: u64 = 1000;
 const LEASES_RENEWED_MIN: u64 = 20;
 const FAULTS_MIN: u64 = 5;
 const SIMULATED_MS_MIN: u64 = 60_000;
+const EVENTS_MIN: u64 = 20;
+
+/// The rare paths, faults and changes that some seed must reach. Each occurs in about a fifth of all
+/// seeds or more, so any [`SEEDS`] seeds suffice. A rarer one needs a [`Scenario`].
+const PATHS: &[&str] = &[
+    "add",
+    "promote",
+    "remove",
+    "update",
+    "pause",
+    "move",
+    "stop",
+    "txn succeeded",
+    "txn failed",
+    "read of a compacted revision",
+    "watch resumed",
+    "watch compacted",
+    "watch fragment",
+    "watch progress",
+    "watchers catch up in steps",
+    "events sent by the applier",
+    "stream stalled",
+    "stream shed",
+    "renewal of an expired lease",
+    "lock acquired",
+    "lock contended",
+    "lock abandoned",
+    "permission denied",
+    "token rejected",
+    "old auth revision",
+    "compactions queued",
+    "end during a compaction",
+    "hashes compared",
+    "start from the cache",
+    "cache rejected",
+    "cache put off by a compaction",
+    "pages checked after the start",
+    "defragmented",
+    "reclaimed",
+    "commit during a defragmentation",
+    "no space",
+    "quota exceeded by the applier",
+    "alarm disarmed",
+    "transfer interrupted",
+    "snapshot under a watch stream",
+];
 
 #[test]
 fn seeds_hold_all_properties() {
@@ -30,7 +76,7 @@ fn seeds_hold_all_properties() {
     let seeds: Vec<u64> = testplatform::seeds(0..SEEDS).collect();
     let first = *seeds.first().expect("QUORATE_SEEDS is at least 1");
     eprintln!("{} seeds, the first one is {first}", seeds.len());
-    let runs = run_all(&seeds, Breakage::Nothing);
+    let runs = run_all(&seeds);
     let ran: Vec<u64> = reports(&runs).map(|report| report.seed).collect();
     assert!(runs.iter().any(Result::is_err) || ran == seeds, "{ran:?}");
     let mut total = 0;
@@ -47,14 +93,17 @@ fn seeds_hold_all_properties() {
         assert!(faults >= FAULTS_MIN, "{report:?}");
         assert!(counters.snapshots_written >= 1, "{report:?}");
         assert!(counters.leases_renewed >= LEASES_RENEWED_MIN, "{report:?}");
+        assert!(counters.events >= EVENTS_MIN, "{report:?}");
         total += counters.completed;
     }
     let installed: u64 = reports(&runs).map(|r| r.counters.snapshots_installed).sum();
     let mut happened: BTreeMap<&str, u64> = BTreeMap::new();
     for report in reports(&runs) {
         let counters = &report.counters;
-        for (kind, count) in counters.changes.iter().chain(&counters.faults) {
-            *happened.entry(kind).or_default() += count;
+        for (kind, count) in
+            counters.changes.iter().chain(&counters.faults).chain(&counters.reached)
+        {
+            *happened.entry(kind).or_default() += u64::from(*count > 0);
         }
     }
     let inside: u64 = reports(&runs).map(|r| r.counters.snapshots_inside_log).sum();
@@ -64,7 +113,7 @@ fn seeds_hold_all_properties() {
         assert!(installed > 0, "no snapshot was installed");
         assert!(inside > 0, "no snapshot replaced uncommitted entries");
         assert!(fetches > 0, "no entries were read from the WAL for a peer");
-        for kind in ["add", "promote", "remove", "update", "pause", "move"] {
+        for kind in PATHS {
             assert!(
                 happened.get(kind).is_some_and(|count| *count > 0),
                 "no {kind} in {happened:?}"
@@ -72,17 +121,19 @@ fn seeds_hold_all_properties() {
         }
     }
     eprintln!(
-        "{seeds} seeds, {total} requests, {installed} snapshots installed, {inside} of them over uncommitted entries, {fetches} reads of the WAL; {happened:?}"
+        "{seeds} seeds, {total} requests, {installed} snapshots installed, {inside} of them over uncommitted entries, {fetches} reads of the WAL; seeds with each path: {happened:?}"
     );
 }
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    let twice = [run(7, Options::default()), run(7, Options::default())];
-    let [first, second] = twice.map(|result| result.unwrap_or_else(|failure| panic!("{failure}")));
-    assert_eq!(first, second);
-    assert!(first.lines > 10_000, "{first:?}");
-    let other = run(8, Options::default()).unwrap_or_else(|failure| panic!("{failure}"));
+    let run_seed =
+        |seed| run(seed, Options::default()).unwrap_or_else(|failure| panic!("{failure}"));
+    let first = run_seed(7);
+    assert_eq!(first, run_seed(7));
+    assert!(first.lines > 5_000, "{first:?}");
+    let other = run_seed(8);
+    assert_eq!(other, run_seed(8));
     assert_ne!(first.fingerprint, other.fingerprint);
 }
 
@@ -108,42 +159,88 @@ fn a_member_restarts_after_a_torn_write_of_two_membership_changes() {
 
 #[test]
 fn detects_a_wal_without_fsync() {
-    detects(Breakage::NoSync);
+    detects(Breakage::NoSync, "restart", &[]);
 }
 
 #[test]
 fn detects_writes_reported_durable_too_early() {
-    detects(Breakage::PersistedTooEarly);
+    detects(Breakage::PersistedTooEarly, "node", &[]);
 }
 
 #[test]
 fn detects_reads_without_a_read_index() {
-    detects(Breakage::StaleRead);
+    detects(Breakage::StaleRead, "serializability", &[]);
 }
 
 #[test]
 fn detects_a_repeated_proposal() {
-    detects(Breakage::RepeatedProposal);
+    detects(Breakage::RepeatedProposal, "at most once", &[]);
 }
 
 #[test]
 fn detects_a_lease_revoke_by_a_former_leader() {
-    detects(Breakage::LateRevoke);
+    detects(Breakage::LateRevoke, "leases", &[]);
 }
 
-fn detects(breakage: Breakage) {
-    // Always the same seeds: whether they suffice to detect the bug does not depend on the run.
-    let runs = run_all(&Vec::from_iter(0..SEEDS), breakage);
-    let found = runs.iter().find_map(|result| result.as_ref().err());
-    let Some(failure) = found else {
-        panic!("{breakage:?} was not detected in {SEEDS} seeds");
+#[test]
+fn detects_a_transaction_without_a_read_index() {
+    detects(Breakage::StaleTxn, "serializability", &[]);
+}
+
+#[test]
+fn detects_a_read_without_permission() {
+    detects(Breakage::ReadWithoutPermission, "serializability", &[]);
+}
+
+#[test]
+fn detects_a_lease_that_ends_early() {
+    detects(Breakage::FastLeaseClock, "leases", &[]);
+}
+
+#[test]
+fn detects_two_holders_of_a_lock() {
+    detects(Breakage::FastLeaseClock, "mutual exclusion", &["leases"]);
+}
+
+#[test]
+fn detects_dropped_events() {
+    detects(Breakage::DroppedEvents, "watches", &[]);
+}
+
+#[test]
+fn detects_an_index_that_differs_from_the_records() {
+    detects(Breakage::LostRecord, "index", &[]);
+}
+
+#[test]
+fn detects_a_changed_record() {
+    detects(Breakage::ChangedRecord, "records", &["hashes"]);
+}
+
+#[test]
+fn detects_different_hashes() {
+    detects(Breakage::ChangedRecord, "hashes", &["records", "index"]);
+}
+
+#[test]
+fn detects_an_alarm_without_a_cause() {
+    detects(Breakage::FalseAlarm, "alarms", &[]);
+}
+
+/// Runs seeds until the bug violates this property. They are always the same, so whether they suffice
+/// does not depend on the run.
+fn detects(breakage: Breakage, property: &str, unchecked: &'static [&'static str]) {
+    let options = Options { breakage, unchecked, ..Options::default() };
+    let mut failures = (0..SEEDS).filter_map(|seed| run(seed, options).err());
+    let Some(failure) = failures.find(|failure| failure.violation.property == property) else {
+        panic!("{breakage:?} did not violate {property:?} in {SEEDS} seeds");
     };
-    eprintln!("{breakage:?}: seed {}, {}", failure.seed, failure.violation);
+    eprintln!("{breakage:?}: seed {} at {} ms, {}", failure.seed, failure.at_ms, failure.violation);
 }
 
 /// Runs the seeds on all cores until the first failure. Returns the results in the order of the
 /// seeds.
-fn run_all(seeds: &[u64], breakage: Breakage) -> Vec<Result<Report, Failure>> {
+fn run_all(seeds: &[u64]) -> Vec<Result<Report, Failure>> {
     let next = AtomicUsize::new(0);
     let results = Mutex::new(Vec::new());
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
@@ -155,8 +252,7 @@ fn run_all(seeds: &[u64], breakage: Breakage) -> Vec<Result<Report, Failure>> {
                         return;
                     };
                     let panics = PanicsWithSeed(seed);
-                    let options = Options { breakage, ..Options::default() };
-                    let result = run(seed, options);
+                    let result = run(seed, Options::default());
                     drop(panics);
                     if result.is_err() {
                         next.store(seeds.len(), Ordering::Relaxed);

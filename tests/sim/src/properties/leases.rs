@@ -1,16 +1,15 @@
 //! Leases: a granted or renewed lease exists for its whole TTL, regardless of changes of the
-//! leadership.
+//! leadership, unless its holder revokes it.
 //!
 //! The TTL begins with the holder's request. If a lease behind a lock were revoked earlier, two
 //! clients would hold the lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::etcdserverpb::InternalRaftRequest;
-use prost::Message as _;
-use raftpb::{Entry, EntryType};
-
-use super::{Checked, Violation};
+use super::{Checked, Operation, Violation};
+use crate::SECOND_US;
+use crate::calls::{Reply, Request, Response};
+use crate::model::Step;
 
 #[derive(Debug, Default)]
 pub(super) struct Leases {
@@ -20,32 +19,48 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// Called when a holder receives a response. The lease must exist until `until_us`.
-    pub(super) fn valid_until(&mut self, lease: i64, until_us: u64) -> Checked {
-        if self.revoked.contains(&lease) {
-            return Err(violation(lease, "was renewed after its revoke was committed"));
+    /// Called when a client sends a request.
+    pub(super) fn call(&mut self, request: &Request) {
+        if let Request::LeaseRevoke(lease) = request {
+            self.until_us.remove(lease);
         }
-        let until = self.until_us.entry(lease).or_default();
-        *until = until_us.max(*until);
-        Ok(())
     }
 
-    /// Called with each newly committed entry. In the simulation only expiry revokes leases.
-    pub(super) fn commit(&mut self, entry: &Entry, now_us: u64) -> Checked {
-        if entry.entry_type != i32::from(EntryType::EntryNormal) || entry.data.is_empty() {
-            return Ok(());
-        }
-        let request = InternalRaftRequest::decode(entry.data.clone())
-            .expect("only the simulation's clients propose");
-        let Some(revoke) = request.lease_revoke else {
+    /// Called when a client receives a reply.
+    pub(super) fn check(&mut self, operation: &Operation, reply: &Reply, now_us: u64) -> Checked {
+        let (lease, seconds) = match (&operation.call.request, reply) {
+            (Request::LeaseKeepAlive(id), Ok(Response::Ttl(0))) => {
+                return self.check_ended(*id, now_us);
+            }
+            (Request::LeaseKeepAlive(id), Ok(Response::Ttl(_))) if self.revoked.contains(id) => {
+                return Err(violation(*id, "was renewed after its revoke was committed"));
+            }
+            (
+                Request::LeaseGrant { id, .. } | Request::LeaseKeepAlive(id),
+                Ok(Response::Ttl(seconds)),
+            ) => (*id, seconds.unsigned_abs()),
+            _ => return Ok(()),
+        };
+        let until_us = self.until_us.entry(lease).or_default();
+        *until_us = (operation.sent_us + seconds * SECOND_US).max(*until_us);
+        // A slow member may send the response to a grant after the lease has expired.
+        if self.revoked.contains(&lease) { self.check_ended(lease, now_us) } else { Ok(()) }
+    }
+
+    /// Called with each new step of the model.
+    pub(super) fn commit(&mut self, step: &Step, now_us: u64) -> Checked {
+        let (Request::LeaseRevoke(lease), Ok(_)) = (&step.request, &step.reply) else {
             return Ok(());
         };
-        self.revoked.insert(revoke.id);
-        match self.until_us.get(&revoke.id) {
-            Some(until) if *until > now_us => Err(violation(
-                revoke.id,
-                &format!("is revoked {} us before its end", until - now_us),
-            )),
+        self.revoked.insert(*lease);
+        self.check_ended(*lease, now_us)
+    }
+
+    fn check_ended(&self, lease: i64, now_us: u64) -> Checked {
+        match self.until_us.get(&lease) {
+            Some(until_us) if *until_us > now_us => {
+                Err(violation(lease, &format!("is gone {} us before its end", until_us - now_us)))
+            }
             _ => Ok(()),
         }
     }

@@ -1,29 +1,40 @@
 //! The properties that must hold, one per file. Those of raft have the names of the raft paper.
 //!
-//! The properties observe the states of all members.
+//! The properties observe the logs and stores of all members, and the calls of all clients.
 
+mod alarms;
 mod at_most_once;
 mod election_safety;
 mod leader_completeness;
 mod leases;
-mod linearizability;
 mod log_matching;
-mod model;
+mod mutual_exclusion;
+mod serializability;
 mod state_machine_safety;
+mod stores;
+mod watches;
 
+use backend::Backend;
+use mvcc::Mvcc;
 use raftpb::{Entry, MemberId};
 
-pub(crate) use linearizability::{CheckedResponse, ClientRequest, Operation};
 pub(crate) use log_matching::Mirror;
+pub(crate) use serializability::Operation;
+pub(crate) use watches::{Delivery, revision_of};
 
+use alarms::Alarms;
 use at_most_once::AtMostOnce;
 use election_safety::ElectionSafety;
 use leader_completeness::LeaderCompleteness;
 use leases::Leases;
-use linearizability::Linearizability;
 use log_matching::LogMatching;
-use model::Model;
+use mutual_exclusion::MutualExclusion;
+use serializability::Serializability;
 use state_machine_safety::StateMachineSafety;
+use stores::Stores;
+
+use crate::calls::{Call, Reply};
+use crate::model::Model;
 
 /// A violated property.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -50,13 +61,22 @@ pub(crate) struct Properties {
     leaders: LeaderCompleteness,
     machines: StateMachineSafety,
     requests: AtMostOnce,
-    /// The keys according to the committed log.
+    /// The state according to the committed log.
     pub model: Model,
-    clients: Linearizability,
+    clients: Serializability,
     leases: Leases,
+    pub lock: MutualExclusion,
+    pub alarms: Alarms,
+    stores: Stores,
+    unchecked: &'static [&'static str],
 }
 
 impl Properties {
+    /// See [`Options::unchecked`](crate::Options::unchecked).
+    pub(crate) fn without(unchecked: &'static [&'static str]) -> Properties {
+        Properties { unchecked, ..Properties::default() }
+    }
+
     pub(crate) fn elect(&mut self, member: MemberId, term: u64, mirror: &Mirror) -> Checked {
         self.elections.elect(member, term)?;
         self.leaders.elect(member, term, mirror)
@@ -99,10 +119,12 @@ impl Properties {
         now_us: u64,
     ) -> Checked {
         if self.machines.commit(member, entry)? {
-            self.leases.commit(entry, now_us)?;
             self.leaders.commit(term, entry);
             self.requests.commit(entry)?;
-            self.model.apply(entry);
+            if let Some(step) = self.model.apply(entry) {
+                self.alarms.commit(&step.request)?;
+                unless(self.unchecked, self.leases.commit(step, now_us))?;
+            }
         }
         Ok(())
     }
@@ -111,27 +133,42 @@ impl Properties {
         self.machines.check_applied(member, entry)
     }
 
-    /// A client sends a request.
-    pub(crate) fn send_request(&mut self, request: ClientRequest) -> Operation {
-        self.clients.send_request(request)
+    /// A client makes a call.
+    pub(crate) fn call(&mut self, call: Call, now_us: u64) -> Operation {
+        self.leases.call(&call.request);
+        self.clients.call(call, now_us, &self.model)
     }
 
-    /// A client receives a response.
-    pub(crate) fn check_response(
+    /// A client receives a reply.
+    pub(crate) fn check_reply(
         &mut self,
         operation: &Operation,
-        answer: &CheckedResponse,
+        reply: &Reply,
+        now_us: u64,
     ) -> Checked {
-        self.clients.check_response(operation, answer, &self.model)
+        self.clients.check(operation, reply, &self.model, self.alarms.may_be_full())?;
+        unless(self.unchecked, self.leases.check(operation, reply, now_us))
     }
 
-    /// The holder of `lease` may rely on it until `until_us`.
-    pub(crate) fn lease_valid_until(&mut self, lease: i64, until_us: u64) -> Checked {
-        self.leases.valid_until(lease, until_us)
+    /// Checks a store between two entries. Returns how many of its hashes another member has too.
+    pub(crate) fn check_store(
+        &mut self,
+        member: MemberId,
+        mvcc: &Mvcc,
+        backend: &Backend,
+    ) -> Checked<u64> {
+        unless(self.unchecked, self.stores.check(member, mvcc, backend, &self.model))
     }
 
     /// Number of committed entries.
     pub(crate) fn committed(&self) -> u64 {
         self.machines.committed()
+    }
+}
+
+fn unless<T: Default>(unchecked: &[&str], result: Checked<T>) -> Checked<T> {
+    match result {
+        Err(violation) if unchecked.contains(&violation.property) => Ok(T::default()),
+        result => result,
     }
 }

@@ -1,0 +1,149 @@
+//! Strict serializability with revisions, as clients observe it: each reply is that of the model at
+//! one position, and these positions follow real time.
+//!
+//! - A write is a step that was committed between its call and its reply.
+//! - A read, or a rejection before the log, has a position no earlier than that of any reply before
+//!   its call. Of several that fit, the earliest counts, so nothing is demanded that a client
+//!   could not prove.
+//! - A serializable read may have any position.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::etcdserverpb::request_op::Request as Op;
+use api::{Code, Error};
+
+use super::{Checked, Violation};
+use crate::calls::{Call, Reply, Request, Response};
+use crate::model::{Caller, Model, State};
+
+/// A call without a reply yet.
+#[derive(Debug, Clone)]
+pub(crate) struct Operation {
+    pub call: Call,
+    pub sent_us: u64,
+    /// The latest position that any client had observed before the call.
+    observed: usize,
+    /// The position of the model at the call.
+    committed: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Serializability {
+    observed: usize,
+    /// The steps that have created a revision and were acknowledged. Each belongs to one call.
+    acknowledged: BTreeSet<usize>,
+    /// For each token, the position of the model when a client received it.
+    logins: BTreeMap<String, usize>,
+}
+
+impl Serializability {
+    pub(super) fn call(&self, call: Call, now_us: u64, model: &Model) -> Operation {
+        Operation { call, sent_us: now_us, observed: self.observed, committed: model.position() }
+    }
+
+    /// `may_be_full`: whether a member had a reason to reject a request for the quota.
+    pub(super) fn check(
+        &mut self,
+        operation: &Operation,
+        reply: &Reply,
+        model: &Model,
+        may_be_full: bool,
+    ) -> Checked {
+        let call = &operation.call;
+        let position = match (&call.request, reply) {
+            (_, Ok(Response::Token(token))) => {
+                self.logins.insert(token.clone(), model.position());
+                return Ok(());
+            }
+            (Request::Authenticate(_) | Request::LeaseKeepAlive(_) | Request::Defragment, _) => {
+                return Ok(());
+            }
+            (_, Err(error)) if error.code() == Code::Unavailable => return Ok(()),
+            // A member loses tokens at a restart.
+            (_, Err(Error::InvalidAuthToken)) if call.login.is_some() => return Ok(()),
+            (request, Err(Error::NoSpace)) if may_be_full && !request.is_read() => return Ok(()),
+            (Request::Kv(Op::RequestRange(range)), _) if range.serializable => {
+                let mut positions = (0..=model.position()).rev();
+                positions.any(|position| self.is_read_at(position, call, reply, model)).then_some(0)
+            }
+            (request, _) if request.is_read() => (operation.observed..=model.position())
+                .find(|position| self.is_read_at(*position, call, reply, model)),
+            _ => find_rejection(operation, reply, model)
+                .or_else(|| self.find_step(operation, reply, model)),
+        };
+        let Some(position) = position else {
+            return Err(violation(operation, reply, model));
+        };
+        self.observed = self.observed.max(position);
+        Ok(())
+    }
+
+    fn is_read_at(&self, position: usize, call: &Call, reply: &Reply, model: &Model) -> bool {
+        let state = model.state(position);
+        if let Ok(Response::Kv(revision, _)) = reply
+            && (*revision != state.revision || self.has_ended_token(call, state))
+        {
+            return false;
+        }
+        model.read(state, &caller_of(call), &call.request) == *reply
+    }
+
+    fn find_step(&mut self, operation: &Operation, reply: &Reply, model: &Model) -> Option<usize> {
+        let call = &operation.call;
+        let user = caller_of(call).user;
+        let position = (operation.committed + 1..=model.position()).find(|position| {
+            let step = model.step(*position);
+            let before = model.state(position - 1);
+            let has_accessed_keys = matches!(reply, Ok(Response::Kv(..)));
+            step.request == call.request
+                && step.reply == *reply
+                // A member names no user while authentication is disabled there.
+                && (step.caller.user.is_empty() || step.caller.user == user)
+                && !(has_accessed_keys && self.has_ended_token(call, before))
+                && !self.acknowledged.contains(position)
+        })?;
+        if model.state(position).revision > model.state(position - 1).revision {
+            self.acknowledged.insert(position);
+        }
+        Some(position)
+    }
+
+    fn has_ended_token(&self, call: &Call, state: &State) -> bool {
+        let login = call.login.as_ref();
+        login.is_some_and(|login| state.users.rejects_token(&login.user, self.logins[&login.token]))
+    }
+}
+
+/// A member rejects a request without permission before it enters the log.
+fn find_rejection(operation: &Operation, reply: &Reply, model: &Model) -> Option<usize> {
+    let error = reply.as_ref().err()?;
+    let caller = caller_of(&operation.call);
+    (operation.observed..=model.position()).find(|position| {
+        let permitted = model.permit(model.state(*position), &caller, &operation.call.request);
+        permitted.as_ref() == Err(error)
+    })
+}
+
+/// Outside the log a member identifies the user and checks its permissions in the same state.
+fn caller_of(call: &Call) -> Caller {
+    let user = call.login.as_ref().map(|login| login.user.clone());
+    Caller { user: user.unwrap_or_default(), auth_revision: u64::MAX }
+}
+
+fn violation(operation: &Operation, reply: &Reply, model: &Model) -> Violation {
+    let call = &operation.call;
+    let expected = if call.request.is_read() {
+        Some(model.read(model.latest(), &caller_of(call), &call.request))
+    } else {
+        let mut steps = (operation.committed + 1..=model.position()).map(|at| model.step(at));
+        steps.find(|step| step.request == call.request).map(|step| step.reply.clone())
+    };
+    Violation::new(
+        "serializability",
+        format!(
+            "{call:?} got {reply:?}, which fits no state from revision {} to {}; the model has {expected:?}",
+            model.state(operation.observed).revision,
+            model.latest().revision
+        ),
+    )
+}
