@@ -97,7 +97,6 @@ async fn defragment(member: &Member, sizes: Sizes) -> Option<Result<u64, String>
         "starting automatic defragmentation"
     );
     let mut done = member.committer.defragment(Cause::Automatic);
-    member.state.get().backend.request_commit();
     loop {
         if let Ok(result) = tokio::time::timeout(DISK_CHECK_INTERVAL, &mut done).await {
             return Some(result.ok()?.map(|sizes| sizes.size_bytes_after));

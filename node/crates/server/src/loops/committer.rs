@@ -47,6 +47,8 @@ const IDLE_RELEASE_INTERVAL: Duration = Duration::from_secs(30);
 /// Requests to the thread, and its state.
 pub struct Control {
     stop: AtomicBool,
+    /// The database of the running thread, through which a request wakes it.
+    backend: Mutex<Option<Backend>>,
     /// `--memory-mlock`
     locks_memory: bool,
     /// An automatic defragmentation may increase the part in use up to this.
@@ -68,6 +70,7 @@ impl Default for Control {
     fn default() -> Self {
         Self {
             stop: AtomicBool::default(),
+            backend: Mutex::default(),
             locks_memory: false,
             reclaimed_bytes_max: u64::MAX,
             defragment: Waiters::default(),
@@ -132,6 +135,7 @@ impl Control {
     pub fn commit(&self) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
         self.committed.push(sender);
+        self.wake();
         receiver
     }
 
@@ -143,12 +147,21 @@ impl Control {
     ) -> oneshot::Receiver<Result<backend::Defragmented, String>> {
         let (done, receiver) = oneshot::channel();
         self.defragment.push(Request { cause, done });
+        self.wake();
         receiver
     }
 
     /// `etcd_disk_defrag_inflight`
     pub(crate) fn is_defragmenting(&self) -> bool {
         *self.defragmenting.borrow() || self.reclaiming.load(Ordering::Relaxed)
+    }
+
+    /// To be called after a request is stored. A thread that starts later finds the request before
+    /// its first wait.
+    fn wake(&self) {
+        if let Some(backend) = &*self.backend.lock() {
+            backend.request_commit();
+        }
     }
 
     fn has_requests(&self) -> bool {
@@ -221,8 +234,7 @@ pub struct CommitterThread {
     control: Arc<Control>,
     interval: Duration,
     fatal: Arc<dyn Fn(String) + Send + Sync>,
-    /// With its database, to wake it.
-    thread: Option<(JoinHandle<()>, Backend)>,
+    thread: Option<JoinHandle<()>>,
 }
 
 impl CommitterThread {
@@ -250,13 +262,13 @@ impl CommitterThread {
         let control = self.control.clone();
         let interval = self.interval;
         let fatal = self.fatal.clone();
-        let backend = committer.backend();
+        *self.control.backend.lock() = Some(committer.backend());
         let thread = std::thread::Builder::new().name("committer".into()).spawn(move || {
             let mut guard = Guard { control, fatal, stopped_in_order: false };
             guard.stopped_in_order = run(committer, &guard.control, interval, &*guard.fatal);
         });
         match thread {
-            Ok(thread) => self.thread = Some((thread, backend)),
+            Ok(thread) => self.thread = Some(thread),
             Err(error) => (self.fatal)(format!("the committer's thread cannot start: {error}")),
         }
     }
@@ -265,10 +277,11 @@ impl CommitterThread {
     /// the next start applies them again.
     pub fn stop(&mut self) {
         self.control.stop.store(true, Ordering::Relaxed);
-        let Some((thread, backend)) = self.thread.take() else {
+        self.control.wake();
+        *self.control.backend.lock() = None;
+        let Some(thread) = self.thread.take() else {
             return;
         };
-        backend.request_commit();
         if thread.join().is_err() {
             // The cause was logged by the guard.
             tracing::error!("the committer's thread panicked");
@@ -325,10 +338,11 @@ fn run(
         let work = if let Some(pause) = defragmentation.pause() {
             committer.wait(pause.min(interval))
                 && (committer.is_due() || last_commit.elapsed() >= interval)
+        } else if control.has_requests() {
+            // Its wake-up may have ended an earlier wait, or gone to the previous thread.
+            committer.wait(Duration::ZERO)
         } else {
-            if !control.has_requests() {
-                committer.wait_for_changes(RELEASE_INTERVAL);
-            }
+            committer.wait_for_changes(RELEASE_INTERVAL);
             committer.wait(interval)
         };
         let stop = control.stop.load(Ordering::Relaxed);
@@ -438,7 +452,7 @@ mod tests {
         let disk = Arc::new(MemDisk::new());
         let path = Path::new("/db");
         let options = backend::Options::default();
-        let (backend, mut writer, committer) =
+        let (_, mut writer, committer) =
             backend::Backend::open(disk.clone(), path, options).expect("a database");
         let control: Arc<Control> = Arc::default();
         let (sender, fatal) = mpsc::channel();
@@ -457,7 +471,6 @@ mod tests {
         writer.put(backend::Bucket::Key, b"k", bytes::Bytes::from_static(b"v"));
         writer.end_entry(1, 1);
         let waiting = control.commit();
-        backend.request_commit();
         assert!(waiting.blocking_recv().is_err());
         let reason = fatal.recv().expect("the member ends");
         assert!(reason.contains("committing the database failed"), "{reason}");

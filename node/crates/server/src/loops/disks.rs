@@ -55,11 +55,9 @@ impl Disks {
             return errors;
         }
         // First, so that the commit is not empty.
-        let backend = self.state.get().backend.clone();
-        backend.request_write();
+        self.state.get().backend.request_write();
         // The committer does not go idle while it has this request.
         let _request = self.committer.commit();
-        backend.request_commit();
         loop {
             tokio::time::sleep(TEST_PAUSE).await;
             let mut errors = self.errors();

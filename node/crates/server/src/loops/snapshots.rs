@@ -224,8 +224,9 @@ impl Snapshots {
         tracing::info!("applySnapshot: opened snapshot backend");
         failpoint!("applyAfterOpenSnapshot");
         free_later(previous.into_replaced());
-        self.committer.restart(committer);
+        // First, because a request that the new committer answers then reads the current state.
         state.replace(State::of(applier));
+        self.committer.restart(committer);
         state.membership_changed();
         self.last = index;
         self.applied_bytes = 0;

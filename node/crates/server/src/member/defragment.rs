@@ -22,7 +22,6 @@ impl Member {
             "defragmenting"
         );
         let done = self.committer.defragment(Cause::Requested);
-        self.state.get().backend.request_commit();
         if let Err(error) = done.await.map_err(|_| api::Error::Stopped)? {
             tracing::warn!(error, "failed to defragment");
             return Err(api::Error::Other(error.into()));

@@ -232,9 +232,7 @@ impl Member {
 
     /// Waits until everything applied so far is on disk.
     pub async fn commit(&self) -> Result<(), api::Error> {
-        let done = self.committer.commit();
-        self.state.get().backend.request_commit();
-        done.await.map_err(|_| api::Error::Stopped)
+        self.committer.commit().await.map_err(|_| api::Error::Stopped)
     }
 
     /// The hash of the whole database, and the current revision.
