@@ -350,9 +350,9 @@ fn run(
         if work || stop || !waiting.is_empty() {
             let began = Instant::now();
             control.progress.lock().began = Some(began);
-            // A waiting request needs everything that was applied before it, not only the next
-            // batch.
-            let result = if waiting.is_empty() {
+            // A waiting request and the stop need everything that was applied before them, not only
+            // the next batch.
+            let result = if waiting.is_empty() && !stop {
                 committer.commit().map(|_| true)
             } else {
                 committer.commit_all(interval)
