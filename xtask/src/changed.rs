@@ -18,6 +18,7 @@ const HIDDEN_USES: &[(&str, &[&str])] = &[
     ("e2e", &["quorate", "quorate-backup"]),
     ("kubetest", &["kubectl-quorate", "quorate", "quorate-backup", "quorate-operator"]),
     ("local", &["quorate"]),
+    ("modelcheck", &["server", "workers"]),
     ("robustness", &["quorate"]),
     ("x509", &["jwt", "tls"]),
 ];

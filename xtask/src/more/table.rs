@@ -85,6 +85,20 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: false,
         member: Member::Test,
     },
+    // New orders of the threads of the executor, the inboxes and the committer.
+    LongSuite {
+        name: "schedules",
+        packages: &["modelcheck", "modelstd"],
+        only: &[],
+        seeds: Seeds::Count(5_000),
+        cases: 0,
+        environment: &[],
+        at_once: 2,
+        rounds: 5,
+        test_max_s: 300,
+        only_without_budget: false,
+        member: Member::Test,
+    },
     // Three minutes for each of the fuzz targets, with new seeds; most parsers are not optimised.
     LongSuite {
         name: "fuzz",
