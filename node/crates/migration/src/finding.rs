@@ -95,7 +95,6 @@ codes! {
     VersionUnsupported "version_unsupported" Blocker BOTH;
     ClusterVersionLow "cluster_version_low" Blocker BOTH;
     DowngradeEnabled "downgrade_enabled" Blocker BOTH;
-    VersionAppliesDifferently "version_applies_differently" Blocker BOTH;
     VersionLacksFixes "version_lacks_fixes" Warning BOTH;
     VersionDiffersInAlarm "version_differs_in_alarm" Warning BOTH;
     LogReplayed "log_replayed" Warning JOIN;
@@ -114,6 +113,8 @@ codes! {
     AlarmNoSpace "alarm_nospace" Blocker BOTH;
     AlarmCorrupt "alarm_corrupt" Blocker BOTH;
     Alarm "alarm" Blocker BOTH;
+    // After the alarms, which can be its cause: the operator shows only the first finding.
+    VersionAppliesDifferently "version_applies_differently" Blocker BOTH;
     LearnerPresent "learner_present" Blocker JOIN;
     NameInUse "name_in_use" Blocker JOIN;
     RestartCostsQuorum "restart_costs_quorum" Warning IN_PLACE;

@@ -193,7 +193,7 @@ const CASES: &[Case] = &[
     (|seen| { seen.status(1).version = "3.6.11".into(); seen.login(jwt(2048)); }, "both: version_differs_in_alarm@2 log_replayed tokens_jwt"),
     (|seen| { seen.versions("3.5.35"); seen.login(jwt(2048)); }, "both: version_differs_in_alarm@1@2@3 log_replayed tokens_jwt v2_unchecked"),
     (|seen| { seen.versions("3.5.36"); seen.login(jwt(2048)); }, "both: log_replayed tokens_jwt v2_unchecked"),
-    (|seen| { seen.status(1).version = "3.6.13".into(); seen.alarm("NOSPACE") }, "not_yet: version_applies_differently@2 alarm_nospace@2"),
+    (|seen| { seen.status(1).version = "3.6.13".into(); seen.alarm("NOSPACE") }, "not_yet: alarm_nospace@2 version_applies_differently@2"),
     (|seen| { seen.status(1).version = "3.6.13".into(); seen.status(0).database_bytes = 1_750_000_000 }, "not_yet: version_applies_differently@2 space_low@1"),
     (|seen| seen.versions("3.7.99-rc.1"), "both:"),
     (|seen| seen.versions("3.8.0"), "not_yet: version_unsupported@1@2@3"),

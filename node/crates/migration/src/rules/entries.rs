@@ -73,10 +73,13 @@ fn of_release(version: Version, state: State) -> Vec<(Code, String, String)> {
         |entries| format!("etcd {version} and Quorate would store different data after {entries}");
 
     let mut found = Vec::new();
+    let needs_alarm = entries(always, version).is_none();
     if let Some(entries) = entries(reachable, version) {
         let needed = differences::first_without(reachable, version);
         let mut next_step = upgrade(needed);
-        if advised > needed {
+        if needs_alarm {
+            next_step += ", or make room below the quota and clear any alarm";
+        } else if advised > needed {
             next_step += &format!("; from {advised} on, it also agrees during an alarm");
         }
         found.push((Code::VersionAppliesDifferently, differs(entries), next_step));

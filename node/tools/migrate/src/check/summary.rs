@@ -49,9 +49,11 @@ pub(super) fn render(report: &Report, observed: &Observed) -> String {
     for finding in findings {
         let names = cluster.into_iter().flat_map(|cluster| {
             let ids = finding.members.iter();
-            ids.map(|id| format!("{}: ", cluster.name(*id)))
+            ids.map(|id| cluster.name(*id))
         });
-        let message = names.collect::<String>() + &finding.message;
+        let names = names.collect::<Vec<_>>().join(", ");
+        let separator = if names.is_empty() { "" } else { ": " };
+        let message = format!("{names}{separator}{}", finding.message);
         kept.push(json!({
             "severity": finding.code.severity().as_str(),
             "code": finding.code.as_str(),
