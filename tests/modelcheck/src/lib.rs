@@ -100,7 +100,13 @@ use crate::workers_source::*;
 mod config {
     pub(crate) struct Storage {
         pub memory_mlock: bool,
-        pub quota_bytes: Option<u64>,
+        pub reclaimed_bytes_max: u64,
+    }
+
+    impl Storage {
+        pub(crate) fn reclaimed_bytes_max(&self) -> u64 {
+            self.reclaimed_bytes_max
+        }
     }
 }
 
