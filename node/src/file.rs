@@ -112,10 +112,13 @@ fn parse(bytes: &[u8], warn: &mut Vec<String>) -> Result<Given> {
                 continue;
             }
             outside.insert(flag.name);
-            given.keys_ignored_by_etcd.push(key.clone());
-            warn.push(format!(
-                "key {key:?} in the configuration file is applied, but etcd would ignore it; its place is {place}"
-            ));
+            // A setting without a flag is named after its place.
+            if *place != key {
+                given.keys_ignored_by_etcd.push(key.clone());
+                warn.push(format!(
+                    "key {key:?} in the configuration file is applied, but etcd would ignore it; its place is {place}"
+                ));
+            }
         }
         if outside.contains(flag.name) && ports::restricts(&key) && ports::is_off(&value) {
             continue;
@@ -258,6 +261,13 @@ mod tests {
             .unwrap_or_else(|error| panic!("{text}: {error:#}"));
         given.replace_former_names(&mut warnings).expect(text);
         (given, warnings)
+    }
+
+    #[test]
+    fn only_a_key_outside_of_its_section_is_ignored_by_etcd() {
+        let (given, warnings) = read("client-transport-security:\n  allowed-cn: [a]");
+        assert!(given.keys_ignored_by_etcd.is_empty() && warnings.is_empty(), "{warnings:?}");
+        assert_eq!(read("client-crl-file: a").0.keys_ignored_by_etcd, ["client-crl-file"]);
     }
 
     #[test]

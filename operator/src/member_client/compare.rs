@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
+use api::etcdserverpb::auth_client::AuthClient;
 use bytes::Bytes;
-use migration::agreement::{self, Agreement, Count, Doubt, Hash, Position, Refusal};
+use migration::agreement::{self, Agreement, Auth, Count, Doubt, Hash, Position, Refusal};
 use quorum::MemberId;
 use tokio::time::Instant;
 
@@ -191,6 +192,20 @@ impl agreement::Members for Requests<'_> {
         let range = client.logged_in(url, call).await.map_err(|error| refusal(&error))?;
         let member = MemberId(range.header.unwrap_or_default().member_id);
         Ok(Count { member, keys: range.count })
+    }
+
+    async fn auth(&mut self, member: MemberId) -> Result<Auth, String> {
+        let client = self.client;
+        let url = self.url(member);
+        let call = || async {
+            let service = AuthClient::new(client.authorized(url)?);
+            let mut service = service.max_decoding_message_size(super::ANSWER_BYTES_MAX);
+            let request = bounded(pb::AuthStatusRequest {}, CALL);
+            answer("auth status", CALL, service.auth_status(request)).await
+        };
+        let status = client.logged_in(url, call).await.map_err(|error| error.to_string())?;
+        let member = MemberId(status.header.unwrap_or_default().member_id);
+        Ok(Auth { member, is_enabled: status.enabled, revision: status.auth_revision })
     }
 
     async fn pause(&mut self) -> bool {

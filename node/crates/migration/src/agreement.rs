@@ -1,4 +1,4 @@
-//! The comparison of the members' keys, by their hashes.
+//! The comparison of the members' keys, by their hashes, and then of their auth revisions.
 //!
 //! ```text
 //!   round:  status ─▶ status ─▶ wait for ─▶ hash at ─▶ count, if ─▶ Equal, Differ,
@@ -17,9 +17,10 @@
 //! - In a compacted store without keys, etcd's hash depends on the progress of the compaction.
 //! - Other releases than 3.5.16 to 3.7 may hash the same data differently.
 //!
-//! The caller provides the requests and the time as [`Members`]. Users, roles and leases without
-//! keys are not part of a hash.
+//! The caller provides the requests and the time as [`Members`]. Leases without keys are not
+//! compared.
 
+mod auth;
 #[cfg(test)]
 mod tests;
 
@@ -60,6 +61,9 @@ pub trait Members {
         revision: i64,
     ) -> impl Future<Output = Result<Count, Refusal>> + Send;
 
+    /// `Auth.AuthStatus`, which is linearizable. The error is the reason, for a person.
+    fn auth(&mut self, member: MemberId) -> impl Future<Output = Result<Auth, String>> + Send;
+
     /// Waits briefly for a member that lags. Returns `false` if there is no time left for that.
     fn pause(&mut self) -> impl Future<Output = bool> + Send;
 }
@@ -94,6 +98,15 @@ pub struct Count {
     pub keys: i64,
 }
 
+/// The response to [`Members::auth`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Auth {
+    /// From the header.
+    pub member: MemberId,
+    pub is_enabled: bool,
+    pub revision: u64,
+}
+
 /// Why a request for a revision has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
@@ -122,7 +135,7 @@ pub struct Comparison {
     pub samples: BTreeMap<MemberId, Sample>,
 }
 
-/// Whether the members have the same keys.
+/// Whether the members have the same keys and auth revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Agreement {
     /// They do, at a revision that includes every write that was acknowledged before the comparison.
@@ -154,6 +167,8 @@ pub enum Evidence {
         revision: i64,
         keys: [i64; 2],
     },
+    /// The auth revisions after the same entries; `None` where auth is off.
+    Auth([Option<u64>; 2]),
 }
 
 /// Why a member could not be compared.
@@ -202,7 +217,8 @@ pub async fn compare(members: &[MemberId], cluster: &mut impl Members) -> Compar
         };
         if state.outsiders().is_empty() {
             if state.doubts.is_empty() && !members.is_empty() {
-                let agreement = Agreement::Equal { revision };
+                let objection = auth::compare(members, &state.positions, cluster).await.err();
+                let agreement = objection.unwrap_or(Agreement::Equal { revision });
                 return Comparison { agreement, samples: state.samples };
             }
             break;
@@ -430,6 +446,15 @@ impl Difference {
             ),
             Evidence::Counts { revision, keys: [left, right] } => {
                 format!("at revision {revision}, {first} has {left} keys and {second} has {right}")
+            }
+            Evidence::Auth(revisions) => {
+                let [left, right] = revisions.map(|revision| match revision {
+                    Some(revision) => format!("auth revision {revision}"),
+                    None => "auth disabled".to_owned(),
+                });
+                format!(
+                    "after the same entries of the log, {first} has {left} and {second} has {right}"
+                )
             }
         }
     }

@@ -201,7 +201,7 @@ methods! {
         }
         "etcdserverpb.Auth" {
             "AuthStatus" at "/v3/auth/status": unary(pb::AuthStatusRequest) => auth::status,
-                needs: |_| Nothing;
+                needs: |_| Nothing, served_by_learner: |_| true;
             "Authenticate" at "/v3/auth/authenticate":
                 unary(pb::AuthenticateRequest) => auth::authenticate,
                 needs: |_| Nothing, waits_for_election: true;

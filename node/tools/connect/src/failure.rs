@@ -8,6 +8,8 @@ use client::Error;
 pub(crate) const TLS_EXPECTED: &str = "the endpoint expects TLS, but was called without it";
 pub(crate) const TLS_NOT_SERVED: &str = "the endpoint serves no TLS, but was called with it";
 pub(crate) const PASSWORD_UNREADABLE: &str = "cannot read the password from";
+pub(crate) const PASSWORD_WITHHELD: &str =
+    "all given endpoints have TLS, so the password is not sent without it";
 
 /// How the text of an alert from the other side of a TLS connection begins.
 pub(crate) const TLS_ALERT: &str = "remote error: tls";
@@ -24,7 +26,8 @@ const STATUS_TEXTS: [(&str, Cause); 7] = [
 ];
 
 /// Parts of the errors of a connection. The first match counts.
-const BROKEN_TEXTS: [(&str, Cause); 13] = [
+const BROKEN_TEXTS: [(&str, Cause); 14] = [
+    (PASSWORD_WITHHELD, Cause::TokenWithheld),
     (PASSWORD_UNREADABLE, Cause::PasswordUnreadable),
     (TLS_EXPECTED, Cause::TlsExpected),
     (TLS_NOT_SERVED, Cause::TlsNotServed),
@@ -142,7 +145,9 @@ impl Cause {
             Cause::TokenRejected => {
                 "replace --auth-jwt-token if it is set; otherwise give all members the same --auth-token"
             }
-            Cause::TokenWithheld => "add an endpoint with TLS of that member to --endpoints",
+            Cause::TokenWithheld => {
+                "add an endpoint of that member to --endpoints, if possible one with TLS"
+            }
             Cause::PermissionDenied => "set --user or --cert to a user with the role root",
             Cause::TlsExpected => {
                 "write https://host:port and set --cacert, and also --cert and --key if the member requires a client certificate"

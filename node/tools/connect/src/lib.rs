@@ -24,6 +24,7 @@ mod variables;
 pub use failure::{Cause, Failure, summarize};
 pub use flags::{Flags, Milliseconds, TlsFlags, milliseconds};
 pub use link::Link;
+pub use login::has_tls;
 pub use resolve::{Defaults, with_password};
 pub use session::Session;
 pub use target::{Target, within};

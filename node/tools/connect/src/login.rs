@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use client::{Connection, Error};
 use parking_lot::Mutex;
 
-use crate::failure::{Cause, Failure, PASSWORD_UNREADABLE};
+use crate::failure::{Cause, Failure, PASSWORD_UNREADABLE, PASSWORD_WITHHELD};
 
 /// What identifies the user, next to a client certificate.
 pub(crate) enum Credentials {
@@ -31,6 +31,8 @@ pub(crate) enum Password {
 /// The credentials, and the result of the last login.
 pub(crate) struct Login {
     pub(crate) credentials: Credentials,
+    /// The endpoints that the user has named.
+    given: Vec<String>,
     state: Mutex<State>,
 }
 
@@ -42,14 +44,14 @@ enum State {
     Issued {
         token: String,
         at: Instant,
-        /// Such a token is not sent without TLS.
+        /// Such a token is not sent without TLS, except to a given endpoint.
         is_from_tls: bool,
     },
     Failed(Failure),
 }
 
 /// Whether an endpoint of [`client::Security::endpoint`] uses TLS.
-pub(crate) fn has_tls(endpoint: &str) -> bool {
+pub fn has_tls(endpoint: &str) -> bool {
     endpoint.starts_with("https://")
 }
 
@@ -64,7 +66,7 @@ impl Login {
                 is_from_tls: given.iter().all(|endpoint| has_tls(endpoint)),
             },
         };
-        Login { credentials, state: Mutex::new(state) }
+        Login { credentials, given: given.to_vec(), state: Mutex::new(state) }
     }
 
     /// Logs in, and returns the token; `None` without a user, and if auth is not enabled.
@@ -76,6 +78,7 @@ impl Login {
         let Credentials::Users(users) = &self.credentials else {
             return Ok(self.token(endpoint));
         };
+        self.check_channel(endpoint)?;
         let mut result = Ok(None);
         for user in users {
             result = user.log_in(connection.clone()).await;
@@ -95,6 +98,14 @@ impl Login {
             Err(error) => self.fail(Failure::new(endpoint, error)),
         }
         result
+    }
+
+    /// Fails if the password may not be sent to an endpoint.
+    fn check_channel(&self, endpoint: &str) -> Result<(), Error> {
+        if !has_tls(endpoint) && self.given.iter().all(|given| has_tls(given)) {
+            return Err(Error::Broken(PASSWORD_WITHHELD.to_owned()));
+        }
+        Ok(())
     }
 
     /// Records a failed login. A token stays: it may still be valid, and a login needs a quorum.
@@ -119,8 +130,9 @@ impl Login {
 
     /// The token that may be sent to an endpoint.
     pub(crate) fn token(&self, endpoint: &str) -> Option<String> {
+        let is_trusted = has_tls(endpoint) || self.given.iter().any(|given| given == endpoint);
         match &*self.state.lock() {
-            State::Issued { token, is_from_tls, .. } if !is_from_tls || has_tls(endpoint) => {
+            State::Issued { token, is_from_tls, .. } if !is_from_tls || is_trusted => {
                 Some(token.clone())
             }
             _ => None,
@@ -194,5 +206,16 @@ mod tests {
         let login = Login::new(Credentials::Token("t".into()), &["a:1".into()]);
         assert!(!login.expire(Cause::TokenRejected));
         assert_eq!(login.token("a:1").as_deref(), Some("t"));
+    }
+
+    #[test]
+    fn a_password_is_sent_without_tls_only_if_a_given_endpoint_has_none() {
+        let check = |given: &str, endpoint| {
+            let login = Login::new(Credentials::None, &["https://a:1".into(), given.into()]);
+            login.check_channel(endpoint).map_err(|error| Cause::of(&error))
+        };
+        assert_eq!(check("https://b:1", "c:1"), Err(Cause::TokenWithheld));
+        assert_eq!(check("https://b:1", "https://c:1"), Ok(()));
+        assert_eq!(check("b:1", "b:1"), Ok(()));
     }
 }

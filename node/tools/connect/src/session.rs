@@ -119,10 +119,40 @@ impl Session {
         path: &'static str,
         request: &impl Message,
     ) -> Result<R, Error> {
+        self.on_link(endpoint, |link| async move { link.unary(path, request).await }).await
+    }
+
+    /// As [`Session::call`], for an endpoint that may be a learner or belong to another cluster: it
+    /// receives at most the token, which is renewed at [`Session::endpoints`].
+    ///
+    /// # Errors
+    /// The call fails or takes too long.
+    pub async fn call_with_token<R: Message + Default>(
+        &self,
+        endpoint: &str,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<R, Error> {
+        let target = &self.target;
+        let call = |link: Link| async move { link.without_login()?.unary(path, request).await };
+        match self.on_link(endpoint, call).await {
+            Err(error) if target.expire_token(target.failure(endpoint, &error).cause) => {}
+            result => return result,
+        }
+        self.try_to_log_in(target.command_timeout).await;
+        self.on_link(endpoint, call).await
+    }
+
+    /// Limits the time of a call, and repeats it once if the connection was too old.
+    async fn on_link<R, F: Future<Output = Result<R, Error>>>(
+        &self,
+        endpoint: &str,
+        call: impl Fn(Link) -> F,
+    ) -> Result<R, Error> {
         let mut is_old = self.state.lock().links.contains_key(endpoint);
         loop {
             let link = self.link(endpoint).await?;
-            match within(self.target.command_timeout, link.unary(path, request)).await {
+            match within(self.target.command_timeout, call(link)).await {
                 Err(error) if error.is_broken() => {
                     self.state.lock().links.remove(endpoint);
                     if !is_old || Cause::of(&error) == Cause::Timeout {

@@ -1,4 +1,4 @@
-//! `quorate migrate verify`: whether all members of a cluster have the same keys.
+//! `quorate migrate verify`: whether all members of a cluster have the same keys and auth revision.
 //!
 //! ```text
 //!   member list ─▶ an endpoint for each member ─▶ migration::agreement ─▶ report: text or JSON
@@ -26,7 +26,7 @@ const DEFAULTS: Defaults = Defaults {
     command_timeout: Duration::from_secs(60),
 };
 
-/// Compares the keys of all members, also of learners, by their hashes.
+/// Compares the keys of all members, also of learners, by their hashes, and their auth revisions.
 ///
 /// The command changes nothing, and waits for members that lag.
 /// It hashes one member after the other; an etcd member applies no write meanwhile.

@@ -63,6 +63,16 @@ impl NewDirectory {
         if self.wal_dir.starts_with(self.unfinished()) {
             return Ok(());
         }
+        let shown = self.wal_dir.display();
+        // The trial would remove the copy.
+        if let (Ok(data_dir), Ok(wal_dir)) =
+            (self.data_dir.canonicalize(), self.wal_dir.canonicalize())
+        {
+            ensure!(
+                !data_dir.starts_with(wal_dir),
+                "--wal-dir {shown} is or contains the data directory; use an empty directory of its own"
+            );
+        }
         // In a folder, because a member would start with a log that an interruption has left.
         let trial = self.wal_dir.join(UNFINISHED);
         let create = || -> Result<Vec<String>> {
@@ -76,7 +86,6 @@ impl NewDirectory {
             removed?;
             Ok(RealDisk.read_dir(&self.wal_dir)?)
         };
-        let shown = self.wal_dir.display();
         let names = create().with_context(|| format!("cannot create a log in {shown}"))?;
         match names.iter().find(|name| *name != "lost+found") {
             Some(name) => bail!("--wal-dir {shown} contains {name}; use an empty directory"),
@@ -177,4 +186,26 @@ fn write_log(
         metadata: Some(SnapshotMetadata { conf_state, index, term }),
     })?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_for_the_log_that_is_or_contains_the_data_directory_is_rejected() {
+        let top = tempfile::tempdir().unwrap();
+        let data_dir = top.path().join("data");
+        fs::create_dir(&data_dir).unwrap();
+        std::os::unix::fs::symlink(&data_dir, top.path().join("link")).unwrap();
+        let try_with = |name: &str| {
+            let directory = NewDirectory::new(&data_dir, "a", &["http://a:1".into()], "t").unwrap();
+            directory.with_wal_dir(Some(&top.path().join(name))).unwrap().try_wal_dir()
+        };
+        for name in ["data", "link", "."] {
+            let error = try_with(name).unwrap_err().to_string();
+            assert!(error.contains("is or contains the data directory"), "{name}: {error}");
+        }
+        try_with("data/wal").unwrap();
+    }
 }

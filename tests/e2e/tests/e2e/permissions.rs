@@ -101,8 +101,9 @@ fn compare(change: Change) {
     for (call @ (method, caller), current) in &etcd.healthy {
         let mut fault =
             |text: String| faults.entry(format!("{method}: {text}")).or_default().push(caller);
-        // A learner of Quorate serves this method like a voter.
-        let of_learner = if *method == "HashKV" { current } else { &etcd.learner[call] };
+        // A learner of Quorate serves these methods like a voter.
+        let of_learner =
+            if matches!(*method, "HashKV" | "AuthStatus") { current } else { &etcd.learner[call] };
         for (situation, etcd, quorate) in [
             ("healthy", current, quorate.healthy[call]),
             ("learner", of_learner, quorate.learner[call]),

@@ -12,6 +12,7 @@ enum Entry {
     Put(u32),
     DeleteAll,
     Compact(i64),
+    AddRole,
 }
 
 #[derive(Clone, Default)]
@@ -27,6 +28,10 @@ struct Store {
     /// Changes each hash.
     salt: u32,
     version: Option<&'static str>,
+    auth_revision: u64,
+    is_auth_off: bool,
+    /// The error of `AuthStatus`.
+    auth_error: Option<&'static str>,
     is_stuck: bool,
     is_down: bool,
 }
@@ -75,6 +80,7 @@ impl Store {
                 self.compacted = Some(revision);
             }
             Entry::Compact(_) => {}
+            Entry::AddRole => self.auth_revision += 1,
         }
     }
 }
@@ -113,6 +119,7 @@ impl Model {
                 0..8 => self.log.push(Entry::Put(value)),
                 8 => self.log.push(Entry::Compact(self.stores[0].revision())),
                 9 => self.stores[1].stored.clear(),
+                10..14 => self.log.push(Entry::AddRole),
                 _ => {}
             }
             for index in 0..3 {
@@ -166,6 +173,19 @@ impl Members for Model {
         let (member, store) = self.answer(member);
         store.check(revision)?;
         Ok(Count { member, keys: store.keys(revision).len() as i64 })
+    }
+
+    async fn auth(&mut self, member: MemberId) -> Result<Auth, String> {
+        let (member, _) = self.answer(member);
+        let store = &mut self.stores[member.0 as usize - 1];
+        // The read is linearizable.
+        self.log.iter().for_each(|_| store.apply(&self.log));
+        match store.auth_error {
+            Some(error) => Err(error.to_owned()),
+            None => {
+                Ok(Auth { member, is_enabled: !store.is_auth_off, revision: store.auth_revision })
+            }
+        }
     }
 
     async fn pause(&mut self) -> bool {
@@ -254,6 +274,40 @@ fn another_hash_of_an_unknown_release_is_no_proof() {
     assert_eq!(model.compare(), Agreement::Equal { revision: 4 });
     model.stores[2].salt = 1;
     assert_eq!(model.compare(), unknown(Doubt::Algorithm("3.5.15".to_owned())));
+}
+
+#[test]
+fn another_auth_revision_is_a_difference_unless_auth_is_off() {
+    let mut model = Model::with(&then(&[Entry::AddRole]), |stores| stores[2].drops = Some(4));
+    let expected = "m1 has auth revision 1 and m3 has auth revision 0";
+    assert!(message(model.compare()).ends_with(expected));
+    model.stores[0].is_auth_off = true;
+    assert!(message(model.compare()).ends_with("m1 has auth disabled and m2 has auth revision 1"));
+    model.stores.iter_mut().for_each(|store| store.is_auth_off = true);
+    assert_eq!(model.compare(), Agreement::Equal { revision: 4 });
+}
+
+#[test]
+fn auth_is_not_compared_at_a_learner_of_etcd_or_next_to_etcd_3_4() {
+    let mut model = Model::with(&PUTS, |stores| stores[2].auth_error = Some("late"));
+    assert_eq!(model.compare(), unknown(Doubt::Unanswered("late".to_owned())));
+    model.stores[1].version = Some("3.4.37");
+    assert_eq!(model.compare(), Agreement::Equal { revision: 4 });
+
+    let learner = Some("etcdserver: rpc not supported for learner");
+    let mut model = Model::with(&PUTS, |stores| stores[0].auth_error = learner);
+    assert_eq!(model.compare(), Agreement::Equal { revision: 4 });
+    model.stores[2].auth_revision = 1;
+    assert!(message(model.compare()).contains("m2 has auth revision 0 and m3 has"));
+}
+
+#[test]
+fn changes_of_roles_during_the_comparison_hide_no_other_auth_revision() {
+    for seed in 1..=500 {
+        let mut model = Model::with(&then(&[Entry::AddRole]), |stores| stores[2].drops = Some(4));
+        model.traffic = seed;
+        assert!(!matches!(model.compare(), Agreement::Equal { .. }), "seed {seed}");
+    }
 }
 
 #[test]

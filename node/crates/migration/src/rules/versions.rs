@@ -102,36 +102,55 @@ fn of_moved(status: &Status, cluster: &Cluster, findings: &mut Findings) {
 }
 
 fn of_member(status: &Status, findings: &mut Findings) {
+    let member = Some(status.member);
+    let Some(version) = Version::parse(&status.version) else {
+        return findings.add(
+            Code::VersionUnsupported,
+            member,
+            format!("{:?} is not a version of etcd", status.version),
+            "check that the endpoint is a member of etcd, not a proxy or another store",
+        );
+    };
+    if let Some((code, message, next_step)) = of_release(version) {
+        findings.add(code, member, message, next_step);
+    }
+}
+
+/// For the release of etcd that a way out leads to, which is of a series that Quorate implements.
+pub(super) fn of_target(release: Version, findings: &mut Findings) {
+    if let Some((code, message, _)) = of_release(release) {
+        let advised = differences::advised(REPAIRING_MIN);
+        findings.add(code, None, message, format!("use etcd {advised} or newer"));
+    }
+}
+
+/// The code, the message, and the next step for a member that runs this release.
+fn of_release(version: Version) -> Option<(Code, String, String)> {
     let advised = differences::advised(REPAIRING_MIN);
     let upgrade = format!("upgrade one member after the other to etcd {advised} or newer");
-    let (code, message, next_step) = match Version::parse(&status.version) {
-        None => (
-            Code::VersionUnsupported,
-            format!("{:?} is not a version of etcd", status.version),
-            "check that the endpoint is a member of etcd, not a proxy or another store".to_owned(),
-        ),
-        Some(version) if version < PEER_MIN => (
+    Some(match version {
+        _ if version < PEER_MIN => (
             Code::VersionTooOld,
             format!("etcd {version} cannot run in one cluster with Quorate"),
             format!(
                 "{upgrade}, one minor version at a time; or, from 3.4, use `quorate migrate mirror`; or stop the clients, save a snapshot and restore it for Quorate"
             ),
         ),
-        Some(version) if version < TESTED_MIN => (
+        _ if version < TESTED_MIN => (
             Code::VersionUnsupported,
             format!(
                 "etcd {version} is older than {TESTED_MIN}, the oldest that is tested next to Quorate"
             ),
             upgrade,
         ),
-        Some(version) if version < REPAIRING_MIN => (
+        _ if version < REPAIRING_MIN => (
             Code::VersionLacksFixes,
             format!(
                 "the database of etcd {version} can have missed promotions and removals of members; Quorate corrects its own copy, but the old members do not"
             ),
             format!("{upgrade} first"),
         ),
-        Some(version) if version.series() > SERIES_MAX => (
+        _ if version.series() > SERIES_MAX => (
             Code::VersionUnsupported,
             format!(
                 "etcd {version} is newer than {}, which Quorate implements",
@@ -142,7 +161,6 @@ fn of_member(status: &Status, findings: &mut Findings) {
                 SERIES_MAX.major_minor()
             ),
         ),
-        Some(_) => return,
-    };
-    findings.add(code, Some(status.member), message, next_step);
+        _ => return None,
+    })
 }

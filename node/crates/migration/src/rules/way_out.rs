@@ -1,7 +1,7 @@
 //! Rules for a move to etcd: its version, its quota and its flags.
 
 use super::flags::{EQUAL, differing, visible};
-use super::versions::SERIES_MAX;
+use super::versions::{SERIES_MAX, of_target};
 use crate::cluster::Cluster;
 use crate::etcd_flags::{EtcdFlags, quoted};
 use crate::finding::{Code, Findings};
@@ -10,6 +10,9 @@ use crate::version::{Target, Version};
 
 pub(super) fn check(cluster: &Cluster, target: Target, findings: &mut Findings) {
     version(cluster, target.series, findings);
+    if let Some(release) = target.release {
+        of_target(release, findings);
+    }
     let own = || cluster.statuses().filter(|status| status.is_quorate);
     for status in own() {
         if let Some(message) = file_over_quota(status.database_bytes, status.quota_bytes) {
@@ -116,7 +119,7 @@ fn flags(status: &Status, series: Version, findings: &mut Findings) {
                 "etcd ignores these keys of the configuration file, which can open a port: {}",
                 settings.keys_ignored_by_etcd.join(", ")
             ),
-            "move them into their security section, and have each section only once; the member's log names the places",
+            "move them to the places that the member's log names, and have each section only once",
         ),
         Some(_) => {}
     }
@@ -140,7 +143,10 @@ fn flags(status: &Status, series: Version, findings: &mut Findings) {
             Code::EtcdNeedsFlags,
             member,
             format!("these settings do not move with the data, and {etcd} needs them"),
-            format!("start etcd with {}", parts.join(" and ")),
+            format!(
+                "start etcd with {}, or give them as keys of its configuration file",
+                parts.join(" and ")
+            ),
         );
     }
 }

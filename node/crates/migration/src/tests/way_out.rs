@@ -104,7 +104,7 @@ fn the_next_steps_have_the_flags_in_the_words_of_the_version() {
     );
     assert_eq!(
         next_step(Code::EtcdNeedsFlags),
-        "start etcd with --experimental-corrupt-check-time=1h --quota-backend-bytes=8589934592 and the same --auth-token"
+        "start etcd with --experimental-corrupt-check-time=1h --quota-backend-bytes=8589934592 and the same --auth-token, or give them as keys of its configuration file"
     );
 }
 
@@ -115,6 +115,20 @@ fn a_release_that_would_disagree_is_a_blocker() {
     assert_eq!(to_etcd(&observed, "3.6.10").report.verdict, Verdict::NotYet);
     assert_eq!(to_etcd(&observed, "3.6.11").report.verdict, Verdict::Ready(Method::InPlace));
     assert!(to_etcd(&observed, "3.6").report.procedure.concat().contains("etcd 3.6.14 "));
+}
+
+#[test]
+fn a_release_older_than_the_tested_ones_is_a_blocker() {
+    let mut observed = held();
+    observed.all(|status| {
+        status.cluster_version = Some("3.5.0".into());
+        status.storage_version = "3.5.0".into();
+    });
+    let report = to_etcd(&observed, "3.5.15").report;
+    assert_eq!(report.verdict, Verdict::NotYet);
+    assert_eq!(report.findings[0].code, Code::VersionUnsupported);
+    assert_eq!(report.findings[0].next_step, "use etcd 3.5.36 or newer");
+    assert!(matches!(to_etcd(&observed, "3.5.16").report.verdict, Verdict::Ready(_)));
 }
 
 #[test]

@@ -50,15 +50,9 @@ impl NewMember {
         let user = rustix::process::geteuid().as_raw();
         let mut warnings = Vec::new();
         for dir in std::iter::once(&place.data_dir).chain(&place.wal_dir) {
-            match dir.metadata() {
-                Ok(metadata) => check_owner(dir, metadata.uid(), user)?,
-                Err(_) if user == ROOT => warnings.push(format!(
-                    "{} will belong to root; if the member has another user, run the mirror as that user",
-                    dir.display()
-                )),
-                // Its creation reports the reason.
-                Err(_) => {}
-            }
+            // If it cannot be read, its creation reports the reason.
+            let owner = dir.metadata().map_or(user, |metadata| metadata.uid());
+            warnings.extend(check_owner(dir, owner, user)?);
         }
         if place.peer_urls.iter().all(|url| url.contains("//localhost:")) {
             warnings.push(format!(
@@ -87,14 +81,19 @@ impl NewMember {
 pub(super) const NO_START: &str = "the member would not start with its settings";
 
 /// Only its owner can read a file of the mirror. A directory of root says nothing about the member:
-/// volumes are shared through their group.
-fn check_owner(dir: &Path, owner: u32, user: u32) -> Result<()> {
+/// volumes are shared through their group. Returns a warning.
+fn check_owner(dir: &Path, owner: u32, user: u32) -> Result<Option<String>> {
     ensure!(
         owner == user || owner == ROOT,
         "{} belongs to user {owner}, who could not read the files of a mirror that runs as user {user}; run the mirror as the member's user, and give the directory to that user",
         dir.display()
     );
-    Ok(())
+    Ok((user == ROOT).then(|| {
+        format!(
+            "the files in {} will belong to root; if the member has another user, run the mirror as that user",
+            dir.display()
+        )
+    }))
 }
 
 #[cfg(test)]
@@ -106,5 +105,11 @@ mod tests {
         let accepts = |owner, user| check_owner(Path::new("data"), owner, user).is_ok();
         assert!(accepts(999, 999) && accepts(ROOT, 999) && accepts(ROOT, ROOT));
         assert!(!accepts(999, ROOT) && !accepts(999, 1000));
+    }
+
+    #[test]
+    fn a_mirror_that_runs_as_root_warns_also_in_a_directory_of_root() {
+        let warns = |user| check_owner(Path::new("data"), ROOT, user).unwrap().is_some();
+        assert!(warns(ROOT) && !warns(999));
     }
 }

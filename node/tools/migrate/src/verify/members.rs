@@ -1,13 +1,16 @@
 //! Finds an endpoint for each member, and sends the requests of the comparison.
+//!
+//! An advertised URL can lack TLS or lead to another cluster, so only given endpoints receive the
+//! password.
 
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use api::etcdserverpb as pb;
 use client::{Error, Page};
-use connect::{Session, Target, within};
+use connect::{Session, Target, has_tls, within};
 use migration::MemberId;
-use migration::agreement::{Count, Hash, Members, Position, Refusal};
+use migration::agreement::{Auth, Count, Hash, Members, Position, Refusal};
 use prost::Message;
 use serde_json::Value;
 
@@ -103,7 +106,7 @@ impl Cluster {
         request: &impl Message,
     ) -> Result<R, String> {
         let endpoint = self.member(id).endpoint.clone()?;
-        let response = self.session.call(&endpoint, path, request).await;
+        let response = self.session.call_with_token(&endpoint, path, request).await;
         response.map_err(|error| self.session.target.failure(&endpoint, &error).to_string())
     }
 
@@ -181,6 +184,14 @@ impl Members for Cluster {
         Ok(Count { member, keys: response.count })
     }
 
+    async fn auth(&mut self, member: MemberId) -> Result<Auth, String> {
+        let request = pb::AuthStatusRequest::default();
+        let status: pb::AuthStatusResponse =
+            self.call(member, "/etcdserverpb.Auth/AuthStatus", &request).await?;
+        let member = MemberId(status.header.unwrap_or_default().member_id);
+        Ok(Auth { member, is_enabled: status.enabled, revision: status.auth_revision })
+    }
+
     async fn pause(&mut self) -> bool {
         let Some(left) = self.patience.checked_sub(PAUSE) else { return false };
         self.patience = left;
@@ -212,16 +223,20 @@ fn probe(session: &Session, endpoints: Vec<String>) -> impl Future<Output = Vec<
 
 async fn status(session: &Session, endpoint: &str) -> Result<pb::StatusResponse, String> {
     let request = pb::StatusRequest::default();
-    let call = session.call(endpoint, "/etcdserverpb.Maintenance/Status", &request);
+    let call = session.call_with_token(endpoint, "/etcdserverpb.Maintenance/Status", &request);
     let response = within(session.target.dial_timeout, call).await;
     response.map_err(|error| session.target.failure(endpoint, &error).to_string())
 }
 
-/// Returns an endpoint at which the member has answered: one of `own`, else one of `given`.
+/// Returns an endpoint at which the member has answered. A given one is preferred, but if the member
+/// does not advertise it, it may be a load balancer, and follows those of `own` that are as secure.
 fn choose(cluster: u64, id: MemberId, own: &[Probed], given: &[Probed]) -> Result<String, String> {
     let is_member =
         |header: &pb::ResponseHeader| (header.cluster_id, header.member_id) == (cluster, id.0);
-    let mut all = own.iter().chain(given);
+    let needs_tls = given.iter().any(|(endpoint, _)| has_tls(endpoint));
+    let own_given = own.iter().filter(|(url, _)| given.iter().any(|(endpoint, _)| endpoint == url));
+    let own_secure = own.iter().filter(|(url, _)| !needs_tls || has_tls(url));
+    let mut all = own_given.chain(own_secure).chain(given).chain(own);
     if let Some((endpoint, _)) = all.find(|(_, header)| header.as_ref().is_ok_and(is_member)) {
         return Ok(endpoint.clone());
     }
@@ -251,4 +266,24 @@ fn peer_hash(page: &Page, cluster: u64, member: MemberId) -> Result<Hash, Refusa
     };
     let compact_revision = json["compact_revision"].as_i64().unwrap_or(0);
     Ok(Hash { member, current_revision, compact_revision, hash })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_given_endpoint_is_preferred_unless_it_may_be_a_load_balancer() {
+        let header = pb::ResponseHeader { cluster_id: 1, member_id: 2, ..Default::default() };
+        let answering = |endpoints: &[&str]| -> Vec<Probed> {
+            endpoints.iter().map(|endpoint| ((*endpoint).to_owned(), Ok(header))).collect()
+        };
+        let chosen = |own: &[&str], given: &str| {
+            choose(1, MemberId(2), &answering(own), &answering(&[given])).unwrap()
+        };
+        assert_eq!(chosen(&["a:1", "a:2"], "a:2"), "a:2");
+        assert_eq!(chosen(&["a:1"], "https://tunnel:1"), "https://tunnel:1");
+        assert_eq!(chosen(&["a:1", "https://a:2"], "https://balancer:1"), "https://a:2");
+        assert_eq!(chosen(&["a:1"], "balancer:1"), "a:1");
+    }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use connect::Cause;
 use migration::MemberId;
 use migration::agreement::{Agreement, Comparison, Doubt, Evidence};
 use serde_json::{Value, json};
@@ -144,6 +145,7 @@ fn findings(members: &[Member], agreement: &Agreement) -> Vec<Finding> {
                 code: match difference.evidence {
                     Evidence::Revisions(_) => "revisions_differ",
                     Evidence::Hashes { .. } | Evidence::Counts { .. } => "keys_differ",
+                    Evidence::Auth(_) => "auth_differs",
                 },
                 members: difference.members.to_vec(),
                 message: difference.message(name),
@@ -167,7 +169,11 @@ fn findings(members: &[Member], agreement: &Agreement) -> Vec<Finding> {
 
 /// The code and the next step.
 fn remedy(doubt: &Doubt) -> (&'static str, &'static str) {
+    let withheld = Cause::TokenWithheld.remedy().unwrap_or_default();
     match doubt {
+        Doubt::Unanswered(reason) if reason.ends_with(withheld) => {
+            ("member_unanswered", "add its endpoint to --endpoints")
+        }
         Doubt::Unanswered(_) => ("member_unanswered", "repeat the command when the member answers"),
         Doubt::OtherMember(_) => {
             ("endpoint_shared", "pass an endpoint of each member, and no load balancer")

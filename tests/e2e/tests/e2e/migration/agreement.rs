@@ -10,7 +10,9 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use pb::alarm_request::AlarmAction;
 use serde_json::Value;
-use testkit::{Cluster, Etcdctl, Kind, Spec, eventually, quorate, report_skipped_test, tool};
+use testkit::{
+    Cluster, Etcdctl, Kind, Spec, eventually, quorate, report_skipped_test, required_metric, tool,
+};
 
 use super::world::PATIENCE;
 use crate::api::calls::put;
@@ -185,4 +187,41 @@ fn learners_of_a_quiet_compacted_cluster_are_equal_and_a_dead_member_is_unknown(
 #[test]
 fn etcd_3_5_stores_what_quorate_stores_after_generated_traffic() {
     traffic::run(&["etcd-3.5.35"], true, 0..1, 300);
+}
+
+#[test]
+fn a_learner_that_drops_a_past_change_of_a_role_differs() {
+    let Some(mut mixed) = Mixed::start(&["etcd-3.5.35"], true, &[]) else {
+        return;
+    };
+    // During an alarm, this release checks no permission.
+    mixed.alarm(AlarmAction::Activate, pb::AlarmType::Nospace);
+    let permission = api::authpb::Permission { key: "a".into(), ..Default::default() };
+    mixed.call(Caller::User, Request::Grant(ROLES[0], permission));
+    mixed.alarm(AlarmAction::Deactivate, pb::AlarmType::Nospace);
+    mixed.add_learner(QUORATE);
+    let report = mixed.verify("differ", "after the replay");
+    assert_eq!(report["findings"][0]["code"], "auth_differs");
+}
+
+#[test]
+fn the_password_does_not_go_to_an_advertised_url_of_another_cluster() {
+    let Some(other) = Mixed::start(&[QUORATE], true, &[]) else {
+        return;
+    };
+    let Some(mut mixed) = Mixed::start(&[QUORATE], true, &[]) else {
+        return;
+    };
+    let foreign = &other.cluster.members[0];
+    let member = &mut mixed.cluster.members[0];
+    member.terminate();
+    member.set_flag("advertise-client-urls", &foreign.client_url);
+    // The other cluster rejects such a token, which must not cause a login there.
+    member.set_flag("auth-token", "simple");
+    member.start();
+    // A login is an entry of the log.
+    let entries = || required_metric(&foreign.endpoint(), "etcd_server_proposals_committed_total");
+    let before = entries();
+    mixed.verify("equal", "with a foreign URL");
+    assert!(entries() <= before, "the other cluster has received a login");
 }
