@@ -5,6 +5,7 @@
 
 pub(crate) mod compare;
 pub(crate) mod credentials;
+mod identify;
 pub(crate) mod login;
 mod peers;
 mod usage;

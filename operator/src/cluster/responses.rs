@@ -12,6 +12,9 @@ use super::objects::ClusterObjects;
 use super::tls_switch::current_url;
 use crate::member_client::{MemberList, MemberStatus};
 
+/// The IDs of a Pod that a Service selects, or why they are unknown.
+pub(crate) type Identity = Result<(planner::ClusterId, planner::MemberId), planner::Unidentified>;
+
 /// The members' responses in one reconcile.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MemberResponses {
@@ -28,7 +31,7 @@ pub(crate) struct MemberResponses {
     /// the URLs at which these were polled
     pub(crate) etcd_urls: Vec<String>,
     /// the cluster ID and the member ID at the endpoints of the Services of a migration
-    pub(crate) by_address: BTreeMap<SocketAddr, (u64, u64)>,
+    pub(crate) by_address: BTreeMap<SocketAddr, Identity>,
     /// linearizable
     pub member_list: Option<MemberList>,
     /// client URL of the leader, if it has responded

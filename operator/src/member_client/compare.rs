@@ -10,7 +10,7 @@ use migration::agreement::{self, Agreement, Auth, Count, Doubt, Hash, Position, 
 use quorum::MemberId;
 use tokio::time::Instant;
 
-use super::{ASK, CALL, Error, LONG_CALL, Members, answer, bounded, digest};
+use super::{CALL, Error, LONG_CALL, Members, answer, bounded, digest};
 
 /// The pause before a member that lags is asked again.
 const LAG_PAUSE: Duration = Duration::from_millis(100);
@@ -79,16 +79,6 @@ impl Members {
             id: MemberId(list.header.as_ref().map_or(0, |header| header.member_id)),
             digest: digest(&list.members),
         })
-    }
-
-    /// The cluster ID and the member ID of the process at this URL. It may belong to another cluster,
-    /// so it gets no login.
-    pub(crate) async fn identify(&self, url: &str) -> Option<(u64, u64)> {
-        let mut client = self.maintenance(url).ok()?;
-        let status = client.status(bounded(pb::StatusRequest {}, ASK));
-        let status = answer("status", ASK, status).await;
-        let header = status.inspect_err(|_| self.forget(url)).ok()?.header?;
-        Some((header.cluster_id, header.member_id))
     }
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use certificates::Content;
 use http::Uri;
 use hyper_util::rt::TokioIo;
-use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use rustls::{CertificateError, ClientConfig};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -15,9 +15,9 @@ use tokio_rustls::client::TlsStream;
 #[derive(Clone)]
 pub(crate) struct Credentials {
     config: Arc<ClientConfig>,
-    /// Every member has this name in its certificate, whatever its own address. `None`: the
-    /// certificate has the host of the URL.
-    server_name: Option<ServerName<'static>>,
+    /// The certificate must have one of these. Every member of the operator has the name of the
+    /// client Service, whatever its own address. Empty: the certificate has the host of the URL.
+    server_names: Vec<ServerName<'static>>,
 }
 
 impl Credentials {
@@ -35,15 +35,22 @@ impl Credentials {
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Self {
             config: Arc::new(config),
-            server_name: Some(
+            server_names: vec![
                 ServerName::try_from(server_name.to_owned()).map_err(|error| text(&error))?,
-            ),
+            ],
         })
     }
 
     /// The same certificates, for members that the operator does not run.
     pub(crate) fn for_any_host(self) -> Self {
-        Self { server_name: None, ..self }
+        Self { server_names: Vec::new(), ..self }
+    }
+
+    /// The same certificates, for a process that may also have one of these hosts in its own. They
+    /// are tried first, and in this order.
+    pub(super) fn and_hosts(self, hosts: &[String]) -> Self {
+        let names = hosts.iter().filter_map(|host| ServerName::try_from(host.clone()).ok());
+        Self { server_names: names.chain(self.server_names).collect(), config: self.config }
     }
 
     /// The same, for a connection without HTTP/2.
@@ -54,20 +61,42 @@ impl Credentials {
 
     /// Whether both are the same value, so that connections can be reused.
     pub(crate) fn is(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.config, &other.config) && self.server_name == other.server_name
+        Arc::ptr_eq(&self.config, &other.config) && self.server_names == other.server_names
     }
 
     pub(crate) async fn connect(self, uri: Uri) -> std::io::Result<TokioIo<TlsStream<TcpStream>>> {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let port = uri.port_u16().unwrap_or(443);
-        let stream = TcpStream::connect((host, port)).await?;
-        stream.set_nodelay(true)?;
         let connector = TlsConnector::from(self.config);
-        let name = match self.server_name {
+        let connect_as = |name| async {
+            let stream = TcpStream::connect((host, port)).await?;
+            stream.set_nodelay(true)?;
+            connector.connect(name, stream).await.map(TokioIo::new)
+        };
+        let mut names = self.server_names.into_iter();
+        let first = match names.next() {
             Some(name) => name,
             None => ServerName::try_from(host.to_owned()).map_err(std::io::Error::other)?,
         };
-        let stream = connector.connect(name, stream).await?;
-        Ok(TokioIo::new(stream))
+        let mismatch = match connect_as(first).await {
+            Err(error) if is_for_other_name(&error) => error,
+            result => return result,
+        };
+        for name in names {
+            match connect_as(name).await {
+                Err(error) if is_for_other_name(&error) => {}
+                result => return result,
+            }
+        }
+        Err(mismatch)
     }
+}
+
+fn is_for_other_name(error: &std::io::Error) -> bool {
+    matches!(
+        error.get_ref().and_then(|inner| inner.downcast_ref()),
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. }
+        ))
+    )
 }

@@ -1,5 +1,6 @@
 //! Polls the members of a cluster: requests the status of each one, and the member list.
 
+mod endpoints;
 mod etcd;
 
 use std::collections::BTreeMap;
@@ -39,7 +40,8 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
         futures::future::join_all(asked).await
     };
     let of_etcd = etcd.urls.iter().map(|url| (url.clone(), url.clone()));
-    let endpoints = etcd::identify_endpoints(scope, objects, &etcd.urls);
+    let selected = objects.migration.endpoints.values().flatten().flatten();
+    let endpoints = endpoints::identify(members, selected, &etcd, &urls);
     let (own, of_etcd, by_address) =
         futures::join!(ask(urls.clone()), ask(of_etcd.collect()), endpoints);
     let mut by_member = BTreeMap::new();

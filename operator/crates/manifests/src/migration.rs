@@ -223,6 +223,14 @@ pub fn former_address(service: &Service, pod: &Pod) -> Option<SocketAddr> {
     Some(SocketAddr::new(address, u16::try_from(number).ok()?))
 }
 
+/// Whether a name matches a pattern, which may have one `*`.
+pub fn name_matches(pattern: &str, name: &str) -> bool {
+    match pattern.split_once('*') {
+        Some((start, end)) => name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+        None => pattern == name,
+    }
+}
+
 /// The merge patch after which the Service selects the voters of the cluster.
 pub fn take_service(service: &Service, cluster: &QuorateCluster) -> Value {
     let former = former_spec(service).filter(|_| has_voters(service, cluster));

@@ -74,7 +74,7 @@ pub use check::{Violation, check};
 pub use conditions::{Condition, ConditionKind, Truth};
 pub use migration::{
     Backup, Check, Compared, EtcdMember, HandOver, Migration, SelectedPod, Service, Side, Stage,
-    StatefulSet, Until,
+    StatefulSet, Unidentified, Until,
 };
 pub use observed::{
     Alarm, AlarmKind, Budget, ClusterMember, DesiredState, Expansion, FailedAction, Growth,

@@ -148,8 +148,17 @@ pub struct SelectedPod {
     pub name: String,
     /// The Service sends clients to it.
     pub is_ready: bool,
-    /// The IDs in its response at the Service's target port; `None` without a response.
-    pub answers_as: Option<(ClusterId, MemberId)>,
+    /// The IDs in its response at the Service's target port.
+    pub answers_as: Result<(ClusterId, MemberId), Unidentified>,
+}
+
+/// Why the IDs of a selected Pod are unknown, with the error.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Unidentified {
+    /// It does not accept the operator's login or certificate, or has no certificate of the source.
+    Refused(String),
+    /// It does not answer, or not as etcd.
+    Silent(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 
 use crd::url_host;
+use manifests::migration::name_matches;
 
 /// The URL that leads the operator to where `url` leads a Pod of `namespace`; `None` if the operator
 /// may not connect there. `domain` is that of the Kubernetes cluster, and `allowed` has patterns.
@@ -22,7 +23,7 @@ pub(crate) fn for_operator(
         return None;
     }
     let is_address = host.parse::<IpAddr>().is_ok() || host == "localhost";
-    let is_allowed = allowed.iter().any(|pattern| matches(pattern, host));
+    let is_allowed = allowed.iter().any(|pattern| name_matches(pattern, host));
     let is_full_name = domain_of(host, namespace) == Some(domain);
     let labels: Vec<&str> = host.trim_end_matches('.').split('.').collect();
     let suffix = match labels[..] {
@@ -49,14 +50,6 @@ pub(crate) fn hint(url: &str, namespace: &str) -> String {
         None => "a host outside the cluster's namespace must be in migration.allowedHosts of the \
                  operator's chart"
             .to_owned(),
-    }
-}
-
-/// Whether a name matches a pattern, which may have one `*`.
-pub(crate) fn matches(pattern: &str, name: &str) -> bool {
-    match pattern.split_once('*') {
-        Some((start, end)) => name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
-        None => pattern == name,
     }
 }
 

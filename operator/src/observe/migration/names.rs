@@ -10,8 +10,8 @@ use api::etcdserverpb as pb;
 use crd::url_host;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
+use manifests::migration::name_matches;
 
-use crate::cluster::migration::hosts;
 use crate::cluster::objects::ClusterObjects;
 
 /// More would not fit into the status. The others are shown when these are resolved.
@@ -21,7 +21,7 @@ const SHOWN_MAX: usize = 10;
 pub(super) fn obstacle(objects: &ClusterObjects, members: &[pb::Member]) -> Option<String> {
     let unused = &objects.cluster.migration_source()?.unused_names;
     let mut ending = ending(objects, members);
-    ending.retain(|name, _| !unused.iter().any(|pattern| hosts::matches(pattern, name)));
+    ending.retain(|name, _| !unused.iter().any(|pattern| name_matches(pattern, name)));
     let shown = ending.iter().take(SHOWN_MAX).map(|(name, pod)| match pod {
         Some(pod) => format!("{name} (with the names of its Pods, such as {pod}.{name})"),
         None => name.clone(),

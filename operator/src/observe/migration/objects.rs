@@ -110,14 +110,34 @@ async fn read_endpoints(scope: &Scope<'_>, service: &Service) -> Found<Vec<Endpo
     let selected = ListParams::default().labels(&selector).limit(SELECTED_PODS_MAX);
     let name = service.name_any();
     let list = read("Pods of the Service", &name, scope.api::<Pod>().list(&selected)).await?;
+    Ok(list.into_iter().flatten().filter_map(|pod| endpoint(service, &pod)).collect())
+}
+
+fn endpoint(service: &Service, pod: &Pod) -> Option<Endpoint> {
+    // A Pod that has ended keeps its IP address in the status, but any other Pod may have it.
+    let status = pod.status.as_ref().filter(|status| status.phase.as_deref() == Some("Running"))?;
     let publishes_all =
         service.spec.iter().any(|spec| spec.publish_not_ready_addresses == Some(true));
-    let endpoints = list.into_iter().flatten().filter_map(|pod| {
-        let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
-        let is_ready = pod.metadata.deletion_timestamp.is_none()
-            && conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
-        let address = former_address(service, &pod)?;
-        Some(Endpoint { pod: pod.name_any(), address, is_ready: is_ready || publishes_all })
-    });
-    Ok(endpoints.collect())
+    let mut conditions = status.conditions.iter().flatten();
+    let is_ready = pod.metadata.deletion_timestamp.is_none()
+        && conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
+    let address = former_address(service, pod)?;
+    Some(Endpoint { pod: pod.name_any(), address, is_ready: is_ready || publishes_all })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_a_running_pod_is_an_endpoint() {
+        let service = from_value(json!({"spec": {"ports": [{"port": 2379}]}})).unwrap();
+        for phase in ["Pending", "Running", "Succeeded", "Failed"] {
+            let pod =
+                from_value(json!({"status": {"phase": phase, "podIP": "127.0.0.1"}})).unwrap();
+            assert_eq!(endpoint(&service, &pod).is_some(), phase == "Running", "{phase}");
+        }
+    }
 }

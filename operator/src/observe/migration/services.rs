@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Service;
 use manifests::migration::{former_selector_text, has_voters, is_torn, selects_members};
-use planner::{ClusterId, MemberId, SelectedPod, Side};
+use planner::{SelectedPod, Side, Unidentified};
 
 use super::obstacles;
 use crate::cluster::objects::ClusterObjects;
@@ -58,7 +58,9 @@ fn etcd_pods(
         SelectedPod {
             name: endpoint.pod,
             is_ready: endpoint.is_ready,
-            answers_as: ids.map(|(cluster, member)| (ClusterId(*cluster), MemberId(*member))),
+            answers_as: ids.cloned().unwrap_or_else(|| {
+                Err(Unidentified::Silent("the operator has not asked it yet".to_owned()))
+            }),
         }
     });
     Ok(pods.collect())

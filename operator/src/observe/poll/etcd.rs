@@ -1,8 +1,5 @@
 //! Finds the members of etcd during a migration, and the URLs at which to poll them.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
-
 use api::etcdserverpb as pb;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -15,6 +12,9 @@ use crate::member_client::Members;
 /// Client URLs that are taken from one entry of a member list, which is data from the network.
 const URLS_OF_MEMBER_MAX: usize = 3;
 
+/// The name and the client URLs of a member.
+type Advertised<'a> = (&'a str, &'a [String]);
+
 #[derive(Default)]
 pub(super) struct Etcd {
     /// Responses with another ID do not count.
@@ -23,6 +23,8 @@ pub(super) struct Etcd {
     pub ids: Vec<u64>,
     /// First the URLs that only one member has, then those that may be load balancers.
     pub urls: Vec<String>,
+    /// The name of each member, with those of `urls` that only it has.
+    pub members: Vec<(String, Vec<String>)>,
 }
 
 /// `own`: the client URLs of the operator's members.
@@ -35,10 +37,22 @@ pub(super) async fn find(scope: &Scope<'_>, objects: &ClusterObjects, own: &[Str
     let endpoints = endpoints.map_or(&[][..], |source| &source.endpoints);
     let record = cluster.migration_record().filter(|_| cluster.is_mixed());
     let recorded = record.iter().flat_map(|record| &record.members);
-    let recorded: Vec<&[String]> = recorded.map(|member| &member.client_urls[..]).collect();
-    let allowed = |of_members: &[&[String]]| -> Vec<String> {
-        let urls = urls(of_members, endpoints).into_iter();
+    let recorded: Vec<Advertised<'_>> =
+        recorded.map(|member| (&member.name[..], &member.client_urls[..])).collect();
+    let allowed = |advertised: &[Advertised<'_>]| -> Vec<String> {
+        let of_members: Vec<&[String]> = advertised.iter().map(|(_, urls)| *urls).collect();
+        let urls = urls(&of_members, endpoints).into_iter();
         urls.filter_map(|url| objects.etcd_url(&url)).collect()
+    };
+    let by_name = |advertised: &[Advertised<'_>]| -> Vec<(String, Vec<String>)> {
+        let polled = allowed(advertised);
+        let members = advertised.iter().map(|(name, urls)| {
+            let holders = |url| advertised.iter().filter(|(_, urls)| urls.contains(url)).count();
+            let own = urls.iter().filter(|url| holders(url) == 1);
+            let own = own.filter_map(|url| objects.etcd_url(url));
+            ((*name).to_owned(), own.filter(|url| polled.contains(url)).collect())
+        });
+        members.collect()
     };
     let known = match cluster_id {
         Some(_) => allowed(&recorded),
@@ -64,6 +78,7 @@ pub(super) async fn find(scope: &Scope<'_>, objects: &ClusterObjects, own: &[Str
             cluster_id,
             ids: ids.filter_map(|member| member.member_id.as_ref()?.number().ok()).collect(),
             urls: known,
+            members: by_name(&recorded),
         };
     };
     let template = &scope.context.settings.member_host;
@@ -72,34 +87,14 @@ pub(super) async fn find(scope: &Scope<'_>, objects: &ClusterObjects, own: &[Str
     let own_peers: Vec<_> =
         own_peers.map(|name| rest(&peer_url(template, cluster, name, None))).collect();
     listed.retain(|member| !member.peer_urls.iter().any(|url| own_peers.contains(&rest(url))));
-    let client_urls: Vec<&[String]> = listed.iter().map(|member| &member.client_urls[..]).collect();
+    let advertised: Vec<Advertised<'_>> =
+        listed.iter().map(|member| (&member.name[..], &member.client_urls[..])).collect();
     Etcd {
         cluster_id,
         ids: listed.iter().map(|member| member.id).collect(),
-        urls: allowed(&client_urls),
+        urls: allowed(&advertised),
+        members: by_name(&advertised),
     }
-}
-
-/// Asks the Pods that the Services select on the side of etcd for their cluster ID and member ID.
-/// `etcd_urls` show whether a port has TLS.
-pub(super) async fn identify_endpoints(
-    scope: &Scope<'_>,
-    objects: &ClusterObjects,
-    etcd_urls: &[String],
-) -> BTreeMap<SocketAddr, (u64, u64)> {
-    let endpoints = objects.migration.endpoints.values().flatten().flatten();
-    let urls = endpoints.filter_map(|endpoint| {
-        let port = format!(":{}", endpoint.address.port());
-        let similar = etcd_urls.iter().find(|url| url.ends_with(&port)).or(etcd_urls.first())?;
-        let (scheme, _) = similar.split_once("://")?;
-        Some((endpoint.address, format!("{scheme}://{}", endpoint.address)))
-    });
-    let urls: BTreeMap<SocketAddr, String> = urls.collect();
-    let members = &scope.members().and_etcd(&urls.values().cloned().collect::<Vec<_>>());
-    let asked = urls
-        .into_iter()
-        .map(|(address, url)| async move { Some((address, members.identify(&url).await?)) });
-    futures::future::join_all(asked).await.into_iter().flatten().collect()
 }
 
 /// The members according to the first member that has a quorum.

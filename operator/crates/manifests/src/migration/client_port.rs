@@ -3,6 +3,7 @@
 use crd::QuorateCluster;
 use kube::ResourceExt as _;
 
+use super::name_matches;
 use crate::Settings;
 use crate::names::{CLIENT_PORT, TLS_PATH};
 use crate::pod::require_certificates;
@@ -39,7 +40,7 @@ fn service_names(cluster: &QuorateCluster, domain: &str) -> Vec<String> {
         ]
     });
     let unused = cluster.migration_source().map_or(&[][..], |source| &source.unused_names);
-    names.filter(|name| !unused.contains(name)).collect()
+    names.filter(|name| !unused.iter().any(|pattern| name_matches(pattern, name))).collect()
 }
 
 #[cfg(test)]
@@ -50,11 +51,11 @@ mod tests {
 
     #[test]
     fn a_service_has_each_of_its_names_that_is_in_use() {
-        let from = json!({"endpoints": ["https://etcd:2379"], "unusedNames": ["etcd.n"]});
+        let from = json!({"endpoints": ["https://etcd:2379"], "unusedNames": ["etcd.n", "*.svc"]});
         let spec = json!({"version": "0.1.0", "storage": {"size": "1Gi"},
             "migration": {"from": from, "services": ["etcd"]}});
         let mut cluster = QuorateCluster::new("q", serde_json::from_value(spec).unwrap());
         cluster.metadata.namespace = Some("n".to_owned());
-        assert_eq!(service_names(&cluster, "k8s"), ["etcd", "etcd.n.svc", "etcd.n.svc.k8s"]);
+        assert_eq!(service_names(&cluster, "k8s"), ["etcd", "etcd.n.svc.k8s"]);
     }
 }

@@ -249,7 +249,7 @@ impl SafetyCheck<'_> {
             return false;
         };
         let ready = service.etcd_pods.iter().flatten().filter(|pod| pod.is_ready);
-        let answers: Vec<_> = ready.filter_map(|pod| pod.answers_as).collect();
+        let answers: Vec<_> = ready.filter_map(|pod| pod.answers_as.clone().ok()).collect();
         let is_selected = |m: &ClusterMember| answers.contains(&(membership.cluster_id, m.id));
         let may_get_clients = |m: &&ClusterMember| m.role == Role::Voter || self.side_of(m) != to;
         let are_voters = answers.iter().all(|(cluster_id, id)| {

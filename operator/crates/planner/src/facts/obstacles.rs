@@ -4,7 +4,7 @@
 use quorum::Role;
 
 use super::{Facts, Route};
-use crate::{ClusterMember, Migration, Side, Stage};
+use crate::{ClusterMember, Migration, Service, Side, Stage};
 
 impl Facts<'_> {
     /// The reasons not to begin and not to replace the old side, each with what to do.
@@ -19,7 +19,7 @@ impl Facts<'_> {
         let more = [
             self.of_stateful_set(migration, &etcd),
             self.of_source_learner(migration, &etcd),
-            self.of_services(migration, &etcd),
+            migration.services.iter().find_map(|service| self.service_obstacle(migration, service)),
         ];
         for obstacle in more.into_iter().flatten() {
             if !found.contains(&obstacle) {
@@ -62,27 +62,32 @@ impl Facts<'_> {
     }
 
     /// A Service must be able to select etcd: a rollback needs that, and so does a hand-over.
-    fn of_services(&self, migration: &Migration, etcd: &[&ClusterMember]) -> Option<String> {
-        let has_started = etcd.iter().any(|member| !member.name.is_empty());
-        migration.services.iter().find_map(|service| {
-            let needs_route = match (migration.to, &service.side) {
-                (_, Err(why)) => return Some(why.clone()),
-                (Side::Own, _) => !migration.has_begun(),
-                (Side::Etcd, Ok(Side::Own)) => true,
-                // It would be taken from its Pods, as the old side of a hand-over serves at first.
-                (Side::Etcd, Ok(Side::Etcd)) if !migration.has_begun() => {
-                    return Some(format!(
-                        "the Service {} does not select the members of this cluster, so there is \
-                         nothing to hand over; remove it from spec.migration.services",
-                        service.name
-                    ));
-                }
-                (Side::Etcd, Ok(Side::Etcd)) => false,
-            };
-            match self.route(migration, service, Side::Etcd) {
-                Route::Blocked(why) if needs_route && has_started => Some(why),
-                _ => None,
+    pub(crate) fn service_obstacle(
+        &self,
+        migration: &Migration,
+        service: &Service,
+    ) -> Option<String> {
+        let needs_route = match (migration.to, &service.side) {
+            (_, Err(why)) => return Some(why.clone()),
+            // It may have been added to the spec after the dry run.
+            (Side::Own, Ok(Side::Etcd)) | (Side::Etcd, Ok(Side::Own)) => true,
+            (Side::Own, Ok(Side::Own)) => !migration.has_begun(),
+            // It would be taken from its Pods, as the old side of a hand-over serves at first.
+            (Side::Etcd, Ok(Side::Etcd)) if !migration.has_begun() => {
+                return Some(format!(
+                    "the Service {} does not select the members of this cluster, so there is \
+                     nothing to hand over; remove it from spec.migration.services",
+                    service.name
+                ));
             }
-        })
+            (Side::Etcd, Ok(Side::Etcd)) => false,
+        };
+        let mut members = self.membership.into_iter().flat_map(|membership| &membership.members);
+        let has_started = members
+            .any(|member| self.side_of(member) != Some(Side::Own) && !member.name.is_empty());
+        match self.route_to_etcd(migration, service, false) {
+            Route::Blocked(why) if needs_route && has_started => Some(why),
+            _ => None,
+        }
     }
 }

@@ -6,7 +6,7 @@
 use quorum::Role;
 
 use super::{Facts, is_unready, pod};
-use crate::{ClusterMember, Migration, PodPhase, SelectedPod, Service, Side};
+use crate::{ClusterMember, Migration, PodPhase, SelectedPod, Service, Side, Unidentified};
 
 /// What a Service would select on one side.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +26,11 @@ impl<'a> Facts<'a> {
     pub(crate) fn route(&self, migration: &Migration, service: &Service, to: Side) -> Route {
         match to {
             Side::Own => self.route_to_own(),
-            Side::Etcd => self.route_to_etcd(migration, service),
+            Side::Etcd => {
+                // The way back to the source stays open while one of its members hangs.
+                let is_way_back = migration.to == Side::Own;
+                self.route_to_etcd(migration, service, is_way_back)
+            }
         }
     }
 
@@ -47,7 +51,12 @@ impl<'a> Facts<'a> {
         }
     }
 
-    fn route_to_etcd(&self, migration: &Migration, service: &Service) -> Route {
+    pub(super) fn route_to_etcd(
+        &self,
+        migration: &Migration,
+        service: &Service,
+        tolerates_silence: bool,
+    ) -> Route {
         let pods = match &service.etcd_pods {
             Ok(pods) => pods,
             Err(why) => return Route::Blocked(why.clone()),
@@ -59,15 +68,30 @@ impl<'a> Facts<'a> {
                 service.etcd_selector, service.name
             ))
         };
-        let mut answering = pods.iter().filter(|pod| pod.is_ready && pod.answers_as.is_some());
-        if let Some(other) = answering.find(|pod| self.member_in(pod).is_none()) {
-            return blocked(&format!("selects the Pod {} of another cluster", other.name));
+        for pod in pods.iter().filter(|pod| pod.is_ready && self.member_in(pod).is_none()) {
+            let problem = match &pod.answers_as {
+                Ok(_) => " of another cluster".to_owned(),
+                Err(Unidentified::Refused(why)) => {
+                    format!(", which fails the authentication as a member of etcd ({why})")
+                }
+                Err(Unidentified::Silent(_)) if tolerates_silence => continue,
+                Err(Unidentified::Silent(why)) => {
+                    format!(", which is ready but does not answer as a member of etcd ({why})")
+                }
+            };
+            return blocked(&format!("selects the Pod {}{problem}", pod.name));
         }
         let members = pods.iter().filter_map(|pod| Some((pod.is_ready, self.member_in(pod)?)));
         let members = members.filter(|(_, member)| self.side_of(member) != Some(Side::Own));
         let (ready, unready): (Vec<_>, Vec<_>) = members.partition(|(is_ready, _)| *is_ready);
         if ready.is_empty() && unready.is_empty() {
-            return blocked("selects no Pod that answers as a member of etcd");
+            let error = pods.iter().find_map(|pod| {
+                let (Unidentified::Refused(why) | Unidentified::Silent(why)) =
+                    pod.answers_as.as_ref().err()?;
+                Some(format!(" ({}: {why})", pod.name))
+            });
+            let error = error.unwrap_or_default();
+            return blocked(&format!("selects no Pod that answers as a member of etcd{error}"));
         }
         let is_learner = |(_, member): &(bool, &ClusterMember)| member.role == Role::Learner;
         if ready.iter().any(is_learner) || ready.is_empty() && unready.iter().all(is_learner) {
@@ -79,7 +103,7 @@ impl<'a> Facts<'a> {
     }
 
     fn member_in(&self, pod: &SelectedPod) -> Option<&'a ClusterMember> {
-        let (cluster_id, id) = pod.answers_as?;
+        let (cluster_id, id) = *pod.answers_as.as_ref().ok()?;
         let membership =
             self.membership.filter(|membership| membership.cluster_id == cluster_id)?;
         membership.members.iter().find(|member| member.id == id)

@@ -211,7 +211,10 @@ impl World {
         let pods = running.map(|(number, process)| SelectedPod {
             name: name(*number),
             is_ready: process.probed == ProbeResult::Good && !self.is_scaled_away(*number),
-            answers_as: self.cut_off.is_none().then(|| (self.cluster_id, id(*number))),
+            answers_as: match self.cut_off {
+                None => Ok((self.cluster_id, id(*number))),
+                Some(_) => Err(planner::Unidentified::Silent("no answer".to_owned())),
+            },
         });
         Service {
             name: "etcd".to_owned(),

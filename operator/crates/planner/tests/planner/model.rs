@@ -702,7 +702,7 @@ fn routes_without_reading_pods(observed: &Observed, policy: &Policy) -> Plan {
         membership.members.iter().map(|member| planner::SelectedPod {
             name: member.name.clone(),
             is_ready: true,
-            answers_as: Some((membership.cluster_id, member.id)),
+            answers_as: Ok((membership.cluster_id, member.id)),
         })
     });
     let pods: Vec<_> = pods.collect();

@@ -47,6 +47,12 @@ impl Planner<'_> {
         for service in migration.services.iter().filter(|service| service.has_to_move(to)) {
             match self.facts.route(migration, service, to) {
                 Route::Open => {
+                    // A rollback would have to route it back.
+                    if migration.stage == Some(Stage::Reversible)
+                        && let Some(why) = self.facts.service_obstacle(migration, service)
+                    {
+                        return Break(self.blocked(why));
+                    }
                     self.compared_for_clients(migration, true)?;
                     return Break(Next::Act(route(service, to)));
                 }

@@ -1,8 +1,8 @@
 //! Migrations in the model, with the steps and the messages that their owner sees.
 
 use planner::{
-    Action, ClusterId, MemberId, MigrationPhase, Role, SelectedPod, Side, Stage, Until, WaitingOn,
-    check, plan,
+    Action, ClusterId, MemberId, MigrationPhase, Role, SelectedPod, Side, Stage, Unidentified,
+    Until, WaitingOn, check, plan,
 };
 
 use super::ETCD;
@@ -222,12 +222,63 @@ fn the_dry_run_finds_what_a_later_step_needs() {
     });
     assert!(why.contains("etcd-2 is a learner"), "{why}");
     let why = blocked(&|observed| {
-        let answers_as = Some((ClusterId(1), MemberId(1)));
+        let answers_as = Ok((ClusterId(1), MemberId(1)));
         let other = SelectedPod { name: "other-0".to_owned(), is_ready: true, answers_as };
         let service = &mut observed.migration.as_mut().unwrap().services[0];
         service.etcd_pods.as_mut().unwrap().push(other);
     });
     assert!(why.contains("the Pod other-0 of another cluster"), "{why}");
+}
+
+/// The plan if the Service selects one more ready Pod on the side of etcd.
+fn plan_with_stranger(world: &World, error: Unidentified) -> planner::Plan {
+    let mut observed = world.observe();
+    let other = SelectedPod { name: "other-0".to_owned(), is_ready: true, answers_as: Err(error) };
+    let service = &mut observed.migration.as_mut().unwrap().services[0];
+    service.etcd_pods.as_mut().unwrap().push(other);
+    plan(&observed, &world.policy)
+}
+
+fn routes(plan: &planner::Plan) -> bool {
+    matches!(plan.action, Some(Action::RouteService { .. }))
+}
+
+fn is_about_to_route(world: &World) -> bool {
+    routes(&plan(&world.observe(), &world.policy))
+}
+
+#[test]
+fn a_ready_pod_that_is_not_identified_blocks_unless_it_is_silent_on_the_way_back() {
+    let refused = Unidentified::Refused("the error".to_owned());
+    let silent = Unidentified::Silent("the error".to_owned());
+    let assert_blocks = |world: &World, error: &Unidentified| {
+        let plan = plan_with_stranger(world, error.clone());
+        let why = blocker(&plan.waiting).unwrap();
+        assert!(why.contains("the Pod other-0") && why.contains("(the error)"), "{why}");
+        assert!(!routes(&plan));
+    };
+    let mut hand_over = World::to_etcd(3, 3);
+    hand_over.migration().until = Until::Replaced;
+    run_until(&mut hand_over, is_about_to_route);
+    for world in [dry_run(), hand_over] {
+        assert_blocks(&world, &refused);
+        assert_blocks(&world, &silent);
+    }
+    let mut rollback = joined();
+    rollback.migration().rollback = true;
+    run_until(&mut rollback, is_about_to_route);
+    assert_blocks(&rollback, &refused);
+    assert!(routes(&plan_with_stranger(&rollback, silent)));
+}
+
+#[test]
+fn a_service_is_not_taken_if_a_rollback_could_not_route_it_back() {
+    let mut world = World::from_etcd(3, 3, true);
+    run_until(&mut world, is_about_to_route);
+    world.migration().misses_etcd = true;
+    assert!(progress(&world).obstacles.concat().contains("selects no Pod"));
+    assert!(run_until_blocked(&mut world).contains("selects no Pod"));
+    assert_eq!(world.migration().service, Side::Etcd);
 }
 
 #[test]
