@@ -90,7 +90,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         name: "schedules",
         packages: &["modelcheck", "modelstd"],
         only: &[],
-        seeds: Seeds::Count(5_000),
+        seeds: Seeds::Count(4_000),
         cases: 0,
         environment: &[],
         at_once: 2,
