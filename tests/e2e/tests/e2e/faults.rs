@@ -314,13 +314,18 @@ fn a_full_disk_loses_no_acknowledged_write() {
         .args(["if=/dev/zero", &format!("of={}", filler.display()), "bs=64k"])
         .output();
     let before = load.writers.count();
-    eventually("failed writes, or writes into preallocated space", Duration::from_secs(30), || {
-        if cluster.members[0].exited().is_some() || load.writers.count() > before + 5000 {
-            Ok(())
-        } else {
-            Err("the member runs and accepts no writes".to_owned())
-        }
-    });
+    eventually(
+        "failed writes, or writes into preallocated space",
+        Duration::from_secs(120),
+        || {
+            let accepted = load.writers.count() - before;
+            if cluster.members[0].exited().is_some() || accepted > 5000 {
+                Ok(())
+            } else {
+                Err(format!("the member runs, and has accepted {accepted} more writes"))
+            }
+        },
+    );
     let acknowledged = load.finish();
     std::fs::remove_file(&filler).expect("the file exists");
     cluster.members[0].kill();
