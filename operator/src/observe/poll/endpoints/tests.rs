@@ -128,10 +128,10 @@ async fn only_the_pod_of_a_member_gets_a_token_and_an_expired_one_is_renewed() {
     let with_auth =
         || Arc::new(Mutex::new(Process { token: Some("a".to_owned()), received_tokens: 0 }));
     let member = with_auth();
-    let stranger = with_auth();
+    let other_cluster = with_auth();
     let address = serve("127.0.0.1", None, Arc::clone(&member)).await;
     let second_address = serve("127.0.0.2", None, Arc::clone(&member)).await;
-    let strange_address = serve("127.0.0.3", None, Arc::clone(&stranger)).await;
+    let other_address = serve("127.0.0.3", None, Arc::clone(&other_cluster)).await;
     let urls = vec![format!("http://{address}")];
     let login = Arc::new(Login::default());
     login.set_passwords(vec!["word".to_owned()]);
@@ -143,9 +143,9 @@ async fn only_the_pod_of_a_member_gets_a_token_and_an_expired_one_is_renewed() {
     member.lock().token = Some("b".to_owned());
     assert_eq!(identity(&members, &etcd, "etcd-0", second_address).await, IDS);
 
-    let denied = identity(&members, &etcd, "other", strange_address).await;
+    let denied = identity(&members, &etcd, "other", other_address).await;
     assert!(matches!(denied, Err(Unidentified::Refused(_))), "{denied:?}");
-    assert_eq!(stranger.lock().received_tokens, 0);
-    let closed = identity(&members, &etcd, "other", SocketAddr::new(strange_address.ip(), 0)).await;
+    assert_eq!(other_cluster.lock().received_tokens, 0);
+    let closed = identity(&members, &etcd, "other", SocketAddr::new(other_address.ip(), 0)).await;
     assert!(matches!(closed, Err(Unidentified::Silent(_))), "{closed:?}");
 }

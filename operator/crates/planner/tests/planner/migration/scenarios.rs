@@ -231,7 +231,7 @@ fn the_dry_run_finds_what_a_later_step_needs() {
 }
 
 /// The plan if the Service selects one more ready Pod on the side of etcd.
-fn plan_with_stranger(world: &World, error: Unidentified) -> planner::Plan {
+fn plan_with_unidentified_pod(world: &World, error: Unidentified) -> planner::Plan {
     let mut observed = world.observe();
     let other = SelectedPod { name: "other-0".to_owned(), is_ready: true, answers_as: Err(error) };
     let service = &mut observed.migration.as_mut().unwrap().services[0];
@@ -252,7 +252,7 @@ fn a_ready_pod_that_is_not_identified_blocks_unless_it_is_silent_on_the_way_back
     let refused = Unidentified::Refused("the error".to_owned());
     let silent = Unidentified::Silent("the error".to_owned());
     let assert_blocks = |world: &World, error: &Unidentified| {
-        let plan = plan_with_stranger(world, error.clone());
+        let plan = plan_with_unidentified_pod(world, error.clone());
         let why = blocker(&plan.waiting).unwrap();
         assert!(why.contains("the Pod other-0") && why.contains("(the error)"), "{why}");
         assert!(!routes(&plan));
@@ -268,7 +268,7 @@ fn a_ready_pod_that_is_not_identified_blocks_unless_it_is_silent_on_the_way_back
     rollback.migration().rollback = true;
     run_until(&mut rollback, is_about_to_route);
     assert_blocks(&rollback, &refused);
-    assert!(routes(&plan_with_stranger(&rollback, silent)));
+    assert!(routes(&plan_with_unidentified_pod(&rollback, silent)));
 }
 
 #[test]
