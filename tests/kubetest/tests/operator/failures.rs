@@ -892,8 +892,8 @@ fn evictions_of_one_or_two_voters_depend_on_the_spec() {
     if !whole() {
         return;
     }
-    // While scaling to five with one voter down, the minimum is three.
-    cluster.scale(5);
+    // While scaling to five with one voter down, the minimum is three. That voter is not replaced.
+    cluster.patch(&json!({"replicas": 5, "membership": {"replaceFailedAfter": "1h"}}));
     cluster.until("a fourth voter", STEP * 3, |object| {
         object["status"]["quorum"]["voters"].as_u64().is_some_and(|voters| voters > 3)
     });

@@ -9,7 +9,7 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
-use serde_json::json;
+use serde_json::{Value, json};
 use testkit::Signal;
 use tonic::transport::{Channel, Endpoint};
 
@@ -126,7 +126,12 @@ fn database_of(cluster: &Cluster, member: &str) -> PathBuf {
 }
 
 /// kill -9, and waits for the end of the process.
+///
+/// A stopped member looks like one that crashes, so the operator first gets the time to let a test
+/// damage and restart it. [`until_replacement_after`] takes that time away again.
 fn stop(cluster: &Cluster, member: &str) {
+    cluster.patch(&json!({"membership": {"replaceFailedAfter": "1h"}}));
+    cluster.until_ready(3, STEP);
     let kubelet = &cluster.world().kubelet;
     let n = cluster.ns.name.as_str();
     kubelet.stop(n, member);
@@ -135,6 +140,24 @@ fn stop(cluster: &Cluster, member: &str) {
         let ended = running.iter().all(|(name, _)| name != member);
         ended.then_some(()).ok_or_else(|| format!("{running:?}"))
     });
+}
+
+/// Starts a stopped member, waits until it has logged `cause`, and then until the operator begins to
+/// replace it.
+fn until_replacement_after(cluster: &Cluster, member: &str, cause: &str) -> Value {
+    let kubelet = &cluster.world().kubelet;
+    let n = cluster.ns.name.as_str();
+    let before = kubelet.log(n, member).matches(cause).count();
+    kubelet.allow_start(n, member);
+    testkit::eventually(&format!("a message with {cause:?}"), STEP, || {
+        let log = kubelet.log(n, member);
+        (log.matches(cause).count() > before).then_some(()).ok_or(log)
+    });
+    cluster.patch(&json!({"membership": spec(3)["membership"]}));
+    cluster.until("the start of a replacement", STEP, |object| {
+        let operation = &object["status"]["operation"];
+        operation["reason"] == "CrashLoop" && operation["member"] == member
+    })
 }
 
 /// Offsets of a value in a database.
@@ -185,15 +208,9 @@ fn members_with_different_data_are_found_and_replaced() {
     put_and_commit(&cluster, &corrupt, &value(1));
     stop(&cluster, &corrupt);
     alter(&cluster, &corrupt, &value(1));
-    world.kubelet.allow_start(n, &corrupt);
-    let object = cluster.until("the start of a replacement", STEP, |object| {
-        let operation = &object["status"]["operation"];
-        operation["reason"] == "CrashLoop" && operation["member"] == corrupt.as_str()
-    });
+    let object = until_replacement_after(&cluster, &corrupt, "found data inconsistency with peers");
     let status = object["status"].to_string();
     assert!(status.contains("exits after each start"), "{status}");
-    let log = world.kubelet.log(n, &corrupt);
-    assert!(log.contains("found data inconsistency with peers"), "{log}");
     let object = cluster.until_ready(3, STEP * 2);
     assert!(!cluster.members().contains(&corrupt));
     assert_eq!(read(), value(1));
@@ -251,7 +268,6 @@ fn members_with_damaged_data_are_replaced() {
         return;
     };
     let (cluster, operator, object) = start_three(world, "damage", &spec(3));
-    let n = cluster.ns.name.as_str();
     cluster.etcdctl().ok(&["put", "kept", "yes"]);
 
     // Pages of the database are overwritten while the member is down.
@@ -263,14 +279,7 @@ fn members_with_damaged_data_are_replaced() {
         .open(&database)
         .and_then(|mut file| file.write_all(&[0xa5; 16 << 10]))
         .expect("the file is accessible");
-    world.kubelet.allow_start(n, &damaged);
-    cluster.until("the start of a replacement", STEP, |object| {
-        let operation = &object["status"]["operation"];
-        operation["reason"] == "CrashLoop" && operation["member"] == damaged.as_str()
-    });
-    let log = world.kubelet.log(n, &damaged);
-    let file = database.display().to_string();
-    assert!(log.contains(&file), "the log does not name the file: {log}");
+    until_replacement_after(&cluster, &damaged, &database.display().to_string());
     let object = cluster.until_ready(3, STEP * 2);
     assert!(!cluster.members().contains(&damaged));
 
