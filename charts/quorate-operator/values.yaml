@@ -123,7 +123,7 @@ metrics:
     labels: {}
     # Also scrape the members of all clusters.
     members: true
-  # Alerts for the members and the operator (docs/monitoring.md). They need the labels that the ServiceMonitors add.
+  # Alerts for the members and the operator (docs/kubernetes/monitoring.md). They need the labels that the ServiceMonitors add.
   prometheusRule:
     # Create a PrometheusRule with the alerts.
     enabled: false

@@ -35,7 +35,7 @@ storage:
 tls:
   enabled: false
 
-# Users, roles and authentication; it requires TLS. See docs/users.md.
+# Users, roles and authentication; it requires TLS. See docs/kubernetes/managed-users.md.
 auth:
   enabled: false
 

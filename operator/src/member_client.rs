@@ -55,7 +55,7 @@ const MEMBERS_MAX: usize = 32;
 /// Alarms in a list: one of each kind for every member, and some of removed members.
 const ALARMS_MAX: usize = 4 * MEMBERS_MAX;
 
-/// Request metadata that makes a membership call conditional, see docs/membership.md.
+/// Request metadata that makes a membership call conditional, see docs/machines/membership.md.
 const EXPECTED: &str = "quorate-expected-membership";
 
 /// Response metadata with the reason of an error whose text is etcd's, which clients compare.
@@ -163,7 +163,7 @@ pub(crate) enum Silence {
 pub(crate) struct MemberList {
     pub header: pb::ResponseHeader,
     pub members: Vec<pb::Member>,
-    /// the digest that docs/membership.md describes
+    /// the digest that docs/machines/membership.md describes
     pub digest: String,
     pub alarms: Vec<pb::AlarmMember>,
 }
@@ -548,7 +548,7 @@ fn conditional<T>(message: T, expected: &str) -> Request<T> {
     request
 }
 
-/// The digest of a member list, as described in docs/membership.md.
+/// The digest of a member list, as described in docs/machines/membership.md.
 fn digest(members: &[pb::Member]) -> String {
     let mut lines: Vec<String> = members
         .iter()

@@ -56,9 +56,9 @@ def eventually(attempt: Callable[[], str]) -> str:
 
 
 def manual(heading: str) -> str:
-    """The first block of commands after a heading of docs/standalone.md."""
-    page = (WORKSPACE / "docs/standalone.md").read_text()
+    """The first block of commands after a heading of docs/machines/standalone.md."""
+    page = (WORKSPACE / "docs/machines/standalone.md").read_text()
     pattern = rf"^#+ {re.escape(heading)}\n.*?^```sh\n(.*?)^```"
     block = re.search(pattern, page, re.MULTILINE | re.DOTALL)
-    assert block, f"docs/standalone.md has no commands below {heading!r}"
+    assert block, f"docs/machines/standalone.md has no commands below {heading!r}"
     return block[1]

@@ -1,4 +1,4 @@
-"""The packages and the commands of docs/standalone.md, under systemd."""
+"""The packages and the commands of docs/machines/standalone.md, under systemd."""
 
 import tempfile
 import unittest

@@ -184,7 +184,8 @@ mod tests {
 
     #[test]
     fn pages_that_tests_run_count_as_code() {
-        for file in ["docs/operations.md", "README.md", "Cargo.lock", "node/src/main.rs"] {
+        for file in ["docs/kubernetes/operations.md", "README.md", "Cargo.lock", "node/src/main.rs"]
+        {
             assert!(is_code(file), "{file}");
         }
         for file in [FILE, "CHANGELOG.md", "docs/decisions/0001-one-set-of-formats.md"] {

@@ -1,7 +1,7 @@
-# The alerting rules; docs/monitoring.md describes them. Those that begin with "etcd" have the names and severities of
+# The alerting rules; docs/kubernetes/monitoring.md describes them. Those that begin with "etcd" have the names and severities of
 # etcd-mixin. templates/prometheusrule.yaml replaces MEMBERS and OPERATOR with label matchers.
 #
-# A new rule needs a row in docs/monitoring.md, and a test that causes its fault (tests/kubetest/tests/operator/monitoring.rs).
+# A new rule needs a row in docs/kubernetes/monitoring.md, and a test that causes its fault (tests/kubetest/tests/operator/monitoring.rs).
 groups:
   - name: quorate-members
     rules:

@@ -1,4 +1,4 @@
-# The health check of a QuorateCluster for Argo CD: a merge patch for the ConfigMap argocd-cm (docs/gitops.md).
+# The health check of a QuorateCluster for Argo CD: a merge patch for the ConfigMap argocd-cm (docs/kubernetes/gitops.md).
 data:
   resource.customizations.health.quorate.dev_QuorateCluster: |
     if obj.metadata.deletionTimestamp ~= nil then

@@ -443,7 +443,7 @@ fn cut_a_node_off(test: &TestCluster) -> Result<String> {
     test.check_cluster()
 }
 
-/// The procedure of docs/operations.md. The drain of the second node is rejected until the member
+/// The procedure of docs/kubernetes/operations.md. The drain of the second node is rejected until the member
 /// of the first one is back.
 fn drain_two_nodes(test: &TestCluster) -> Result<String> {
     let members = test.members()?;

@@ -1,7 +1,7 @@
 //! Reads the blocks of code in the pages of `docs/`, and runs their commands.
 //!
 //! ````text
-//! ## Create                    let mut page = Page::open("sizing.md");
+//! ## Create                    let mut page = Page::open("start/sizing.md");
 //! <!-- run -->
 //! ```sh                        let output = shell.ok(&page.take("Create").text, "");
 //! kubectl apply …              …                  // check the effect, or cause a fault

@@ -15,8 +15,8 @@ This page lists the settings of the [member](#member) and of the [operator](#ope
 ## Member
 
 These are the flags of `quorate`: all flags of etcd 3.7, `--hold-cluster-version`, and those that begin with `--quorate-`.
-[How settings are read](../flags.md) describes their precedence, special values and the configuration file.
-With the operator, use the [fields of the cluster](../configuration.md) instead.
+[How settings are read](../machines/settings.md) describes their precedence, special values and the configuration file.
+With the operator, use the [fields of the cluster](../kubernetes/cluster-spec.md) instead.
 
 | support | meaning |
 |---|---|
@@ -29,7 +29,7 @@ With the operator, use the [fields of the cluster](../configuration.md) instead.
 const FORMER_INTRODUCTION: &str = "\
 ### Flags of etcd 3.5 and 3.6
 
-These names [are accepted with a warning](../flags.md#flags-of-etcd-35-and-36), also as variables and in the configuration file.
+These names [are accepted with a warning](../machines/settings.md#flags-of-etcd-35-and-36), also as variables and in the configuration file.
 
 ";
 

@@ -11,7 +11,7 @@ const INTRODUCTION: &str = "\
 # Metrics
 
 This page lists the metrics that Quorate adds to those of etcd.
-[Monitoring](../monitoring.md) describes how to scrape them, the alerts and the dashboard.
+[Monitoring](../kubernetes/monitoring.md) describes how to scrape them, the alerts and the dashboard.
 
 ## Member
 

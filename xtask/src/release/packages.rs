@@ -17,7 +17,7 @@ use crate::{Result, paths, steps};
 const PACKERS: [(&str, &str); 4] =
     [("tar", "tar"), ("sha256sum", "coreutils"), ("dpkg-deb", "dpkg"), ("rpmbuild", "rpm")];
 
-const MANUAL: &str = "docs/standalone.md";
+const MANUAL: &str = "docs/machines/standalone.md";
 
 /// What the files of one architecture have in common.
 pub(super) struct Packer<'a> {

@@ -393,7 +393,7 @@ mod tests {
     use super::*;
     use platform::{Rng, SeededRng};
 
-    /// See docs/known-differences.md: etcd accepts such a transaction, and loses the keys at its
+    /// See docs/reference/known-differences.md: etcd accepts such a transaction, and loses the keys at its
     /// next compaction.
     #[test]
     fn a_put_into_a_deleted_range_without_end_is_rejected() {

@@ -343,7 +343,7 @@ fn transactions_are_validated_as_in_etcd() {
             Ok(()) => (0, String::new()),
             Err(error) => (error.code() as i32, error.to_string()),
         };
-        // See docs/known-differences.md: etcd does not detect puts into a deleted range without an
+        // See docs/reference/known-differences.md: etcd does not detect puts into a deleted range without an
         // end.
         if *code == 0 && ours == duplicate && deletes_without_end(&request) {
             only_rejected_here += 1;

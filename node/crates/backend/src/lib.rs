@@ -31,7 +31,7 @@
 //!
 //! Not in this crate: the meaning of keys and values (except consistent index and term), revisions,
 //! the log, time, threads. There is no unsafe code; `platform` maps the file into memory.
-//! `docs/formats.md` specifies the file format.
+//! `docs/internals/member-files.md` specifies the file format.
 #![forbid(unsafe_code)]
 
 mod arrival;

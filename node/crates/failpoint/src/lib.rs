@@ -14,7 +14,7 @@
 //! to nothing. The unit tests of this crate compile the code without the feature, because the
 //! features of one crate apply to the tests of the whole workspace.
 //!
-//! `docs/failpoints.md` lists the names.
+//! `docs/internals/failpoints.md` lists the names.
 #![forbid(unsafe_code)]
 
 #[cfg(any(test, feature = "failpoints"))]

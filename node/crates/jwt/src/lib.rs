@@ -8,7 +8,7 @@
 //! key, also after a restart, and nobody can revoke it before it expires.
 //!
 //! etcd verifies tokens with the library golang-jwt. [`Jwt::verify`] accepts and rejects the same
-//! tokens, including those of other issuers that have the key; `docs/known-differences.md` lists
+//! tokens, including those of other issuers that have the key; `docs/reference/known-differences.md` lists
 //! the exceptions.
 #![forbid(unsafe_code)]
 

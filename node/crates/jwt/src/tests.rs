@@ -260,7 +260,7 @@ fn a_damaged_token_is_rejected() {
     }
 }
 
-/// golang-jwt accepts these tokens; `docs/known-differences.md` lists them.
+/// golang-jwt accepts these tokens; `docs/reference/known-differences.md` lists them.
 #[test]
 fn tokens_that_only_golang_jwt_accepts_are_rejected() {
     let salt = include_str!("../testdata/ps256-other-salt.txt").trim_end();

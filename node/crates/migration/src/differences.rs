@@ -2,7 +2,7 @@
 //!
 //! After such an entry the members have different data, and no request fails for that. The list is
 //! the result of comparing the appliers, `mvcc`, `lease`, `auth` and the quota of etcd 3.5.16 to
-//! 3.5.37, 3.6.0 to 3.6.18 and 3.7.0 to 3.7.5. `docs/known-differences.md` has it as a table.
+//! 3.5.37, 3.6.0 to 3.6.18 and 3.7.0 to 3.7.5. `docs/reference/known-differences.md` has it as a table.
 
 use crate::version::Version;
 
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn the_page_lists_each_difference_with_its_releases() {
-        let page = include_str!("../../../../docs/known-differences.md");
+        let page = include_str!("../../../../docs/reference/known-differences.md");
         for difference in DIFFERENCES {
             let ends: Vec<String> = difference.ends_with.iter().map(Version::to_string).collect();
             let ends = if ends.is_empty() { "none".to_owned() } else { ends.join(", ") };

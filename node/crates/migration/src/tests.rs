@@ -378,7 +378,7 @@ fn the_settings_to_copy_can_be_pasted_into_a_shell() {
 
 #[test]
 fn the_page_lists_each_code_with_its_severity_and_method() {
-    let page = include_str!("../../../../docs/migrate-check.md");
+    let page = include_str!("../../../../docs/migrate/check.md");
     for code in Code::ALL {
         let method = code.method().map_or("both", Method::as_str);
         let row = format!("| `{}` | {} | {method} |", code.as_str(), code.severity().as_str());

@@ -6,7 +6,7 @@
 //! records that it would have to replay.
 //!
 //! The caller ensures that the database continues the one of the cache, by the ID of their
-//! [`backend::Lineage`]. `docs/formats.md` specifies the file.
+//! [`backend::Lineage`]. `docs/internals/member-files.md` specifies the file.
 //!
 //! ```text
 //! revisions  ───────┬──────────────────────┬───────────────┬────────────────┬──────▶

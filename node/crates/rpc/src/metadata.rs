@@ -13,7 +13,7 @@ use crate::call_metrics::{ClientVersion, ClientVersions};
 use crate::context::{CallInfo, ChangeOptions};
 use crate::status::Status;
 
-/// The digest of the membership (`docs/membership.md`): response metadata of `MemberList`, and
+/// The digest of the membership (`docs/machines/membership.md`): response metadata of `MemberList`, and
 /// request metadata that makes a membership call conditional.
 pub(crate) const DIGEST: &str = "quorate-expected-membership";
 

@@ -25,7 +25,7 @@
 //!
 //! This crate does not use the log: the caller must save the file first and the log's record after
 //! it. It does not interpret the contents of a snapshot, and uses no network or logging.
-//! `docs/formats.md` describes the format.
+//! `docs/internals/member-files.md` describes the format.
 #![forbid(unsafe_code)]
 
 mod database;

@@ -1,4 +1,4 @@
-//! Distributed tracing and CPU profiles of a member (`docs/profiling.md`).
+//! Distributed tracing and CPU profiles of a member (`docs/on-call/profiling.md`).
 //!
 //! - [`trace`] records spans and sends them to an OpenTelemetry collector.
 //! - [`profile`] samples the stacks of all threads, and encodes them for `go tool pprof`.

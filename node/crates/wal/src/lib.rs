@@ -33,7 +33,7 @@
 //! that were synced before stay readable.
 //!
 //! This crate contains no raft rules, does not decide when to take a snapshot, and uses no threads,
-//! clock or logging. `docs/formats.md` describes the format to the byte, and what it assumes of the
+//! clock or logging. `docs/internals/member-files.md` describes the format to the byte, and what it assumes of the
 //! disk.
 #![forbid(unsafe_code)]
 

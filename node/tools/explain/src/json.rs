@@ -1,4 +1,4 @@
-//! Formats the report as JSON. `docs/explain.md` describes the format, which is stable: keys may be
+//! Formats the report as JSON. `docs/on-call/explain.md` describes the format, which is stable: keys may be
 //! added.
 
 use quorum::{Answer, Arithmetic, Health, Step, Verdict};

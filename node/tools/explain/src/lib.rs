@@ -68,7 +68,7 @@ struct Flags {
     /// Timeout for each endpoint in milliseconds [default: 2000]
     #[arg(long, value_name = "MS", default_value = "", hide_default_value = true, value_parser = connect::milliseconds)]
     timeout: connect::Milliseconds,
-    /// Print the report as JSON; docs/explain.md describes it
+    /// Print the report as JSON; docs/on-call/explain.md describes it
     #[arg(long)]
     json: bool,
     /// Read the value of --user from the first line of standard input

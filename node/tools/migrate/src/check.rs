@@ -61,7 +61,7 @@ pub(crate) struct Flags {
     /// Timeout for each step in milliseconds [default: 5000]
     #[arg(long, value_name = "MS", default_value = "", hide_default_value = true, value_parser = connect::milliseconds)]
     timeout: connect::Milliseconds,
-    /// Print the report as JSON; docs/migrate-check.md describes it
+    /// Print the report as JSON; docs/migrate/check.md describes it
     #[arg(long)]
     json: bool,
     /// Also write a short report for the operator to this file

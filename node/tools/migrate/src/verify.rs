@@ -42,7 +42,7 @@ pub(crate) struct Flags {
     /// and for a hash and for members that lag [default: 60000]
     #[arg(long, value_name = "MS", default_value = "", hide_default_value = true, value_parser = connect::milliseconds)]
     timeout: connect::Milliseconds,
-    /// Print the report as JSON; docs/migrate-verify.md describes it
+    /// Print the report as JSON; docs/migrate/verify.md describes it
     #[arg(long)]
     json: bool,
 }

@@ -30,7 +30,7 @@ pub struct Observed {
 }
 
 impl Observed {
-    /// The JSON of `docs/usage.md`.
+    /// The JSON of `docs/on-call/top.md`.
     pub fn to_json(&self) -> Value {
         let mut value = json!(self.report);
         value["members"] = json!(self.members);

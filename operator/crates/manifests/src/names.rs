@@ -44,7 +44,7 @@ pub const START_ANNOTATION: &str = "quorate.dev/start";
 /// Annotation on a Pod with TLS: the connections that its ports accept, see [`crd::Transport`].
 pub const TRANSPORT_ANNOTATION: &str = "quorate.dev/transport";
 /// Annotation on a Pod: the digest of the member list in its `--initial-cluster`
-/// (docs/membership.md).
+/// (docs/machines/membership.md).
 pub const MEMBERSHIP_ANNOTATION: &str = "quorate.dev/membership";
 /// Annotation on a volume claim, and on a Secret of cert-manager: UID of the cluster that it belongs to.
 pub const CLUSTER_UID_ANNOTATION: &str = "quorate.dev/cluster-uid";

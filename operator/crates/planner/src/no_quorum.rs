@@ -74,7 +74,7 @@ fn has_lasting_failures(facts: &Facts<'_>, migration: &Migration) -> bool {
 }
 
 /// Members with a volume, sorted by term, then by commit index, as in the plugin and in
-/// docs/quorum-loss.md. A member that was partitioned in an older term lacks what the others have
+/// docs/on-call/lost-quorum-on-kubernetes.md. A member that was partitioned in an older term lacks what the others have
 /// committed since.
 fn survivors(facts: &Facts<'_>) -> Vec<Survivor> {
     let with_disk = facts.last_voters().filter(|object| match &object.volume {

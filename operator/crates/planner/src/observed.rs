@@ -382,7 +382,7 @@ pub struct KeptVolume {
 pub struct Membership {
     pub cluster_id: ClusterId,
     pub leader: MemberId,
-    /// The digest that docs/membership.md describes.
+    /// The digest that docs/machines/membership.md describes.
     pub digest: String,
     pub members: Vec<ClusterMember>,
     /// The leader's commit index. It is read before the other members are probed, so that a member

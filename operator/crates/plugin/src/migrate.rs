@@ -58,7 +58,7 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
     let mut cluster = kubectl.cluster(name)?;
     ensure!(
         cluster.spec.migration.is_some(),
-        "QuorateCluster {name} has no spec.migration; docs/migrate-with-the-operator.md has examples"
+        "QuorateCluster {name} has no spec.migration; docs/migrate/with-the-operator.md has examples"
     );
     if let Some(step) = flags.step {
         let patch = json!({"spec": {"migration": change(step, &cluster)?}}).to_string();

@@ -141,7 +141,7 @@ pub(crate) fn healthiest_first(cluster: &Cluster, members: &[Member]) -> Vec<Str
     pods.into_iter().map(|(_, name)| name).collect()
 }
 
-/// The fields of the report of `quorate explain --json` that the plugin reads (docs/explain.md).
+/// The fields of the report of `quorate explain --json` that the plugin reads (docs/on-call/explain.md).
 #[derive(Debug, Clone, Default, Deserialize)]
 pub(crate) struct Report {
     /// by cluster ID

@@ -355,7 +355,7 @@ fn about(member: Option<&str>, since: Option<&crd::Time>, now: Timestamp) -> Str
     if words.is_empty() { String::new() } else { format!(" ({})", words.join(", ")) }
 }
 
-/// The output as JSON; docs/plugin.md describes it.
+/// The output as JSON; docs/kubernetes/kubectl-plugin.md describes it.
 pub(crate) fn as_json(cluster: &Cluster, members: &[Member]) -> Value {
     let empty = QuorateClusterStatus::default();
     let status = cluster.status.as_ref().unwrap_or(&empty);

@@ -82,7 +82,7 @@ pub(super) fn next_step(code: &str, cause: Option<&str>) -> Option<&'static str>
         }
 
         ("log_replayed", _) => {
-            "the operator compares the members, and stops if one differs; docs/migrate-verify.md has the remedy"
+            "the operator compares the members, and stops if one differs; docs/migrate/verify.md has the remedy"
         }
         ("version_differs_in_alarm", _) => {
             "upgrade etcd to its latest patch release first; the operator stops at an alarm, and compares the members before its next step"

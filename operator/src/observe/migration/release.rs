@@ -49,7 +49,7 @@ pub(super) fn warnings(objects: &ClusterObjects) -> Vec<String> {
             format!(
                 "the Service {name} belongs to the Helm release {release}, and selects no Pod after its \
                  next upgrade; annotate it with {POLICY_ANNOTATION}=keep and take it out of the chart, \
-                 as in docs/migrate-helm.md"
+                 as in docs/migrate/from-helm.md"
             )
         })
     });

@@ -1,4 +1,4 @@
-//! Clusters of real etcd move to Quorate and back with the commands of `docs/migrate-from-etcd.md`,
+//! Clusters of real etcd move to Quorate and back with the commands of `docs/migrate/on-machines.md`,
 //! while clients write, watch and renew leases.
 
 mod agreement;

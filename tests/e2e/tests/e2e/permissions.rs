@@ -1,6 +1,6 @@
 //! Every method, for each kind of caller, on a member that is healthy, a learner, cut off, restarted
 //! or joining. Nothing succeeds on Quorate that etcd refuses, except for the calls that
-//! `docs/auth.md` lists.
+//! `docs/use/permissions.md` lists.
 //!
 //! A member is cut off before users or roles change. The calls begin while it has the old ones, and
 //! those that wait continue when it is connected again.
@@ -152,7 +152,7 @@ const OWN_STATE: &str = "### On a member that is cut off";
 
 /// The methods in the table below a heading of the manual.
 fn documented(heading: &str) -> BTreeSet<String> {
-    let rows = crate::documented::table("auth.md", heading);
+    let rows = crate::documented::table("use/permissions.md", heading);
     let names = rows.iter().flat_map(|row| row[0].split(", "));
     let names = names.map(|name| name.replace('`', ""));
     names

@@ -77,7 +77,7 @@ fn a_profile_ends_when_its_client_leaves_or_the_member_stops() {
     assert!(!member.data_dir.join("profile.tmp").exists());
 }
 
-/// The figures of docs/profiling.md.
+/// The figures of docs/on-call/profiling.md.
 #[test]
 fn profiles_need_no_more_memory_than_documented() {
     let cluster = start("--enable-pprof", &[]).expect("quorate is built");

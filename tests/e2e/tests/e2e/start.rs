@@ -1,6 +1,6 @@
 //! Starts that must fail: the member reports the reason and writes nothing.
 //!
-//! `docs/start-errors.md` lists all cases. Each row there must be produced here by the real
+//! `docs/on-call/start-errors.md` lists all cases. Each row there must be produced here by the real
 //! program, with the documented text, and each case here must have its row there.
 
 mod discovery;
@@ -20,7 +20,7 @@ use crate::documented;
 
 const MISSING: &str = "etcdctl is missing; run `make tools`";
 
-const PAGE: &str = "start-errors.md";
+const PAGE: &str = "on-call/start-errors.md";
 const DISKS: &str = "## Directories and disks";
 const HEADINGS: &[&str] =
     &["## Names and URLs", DISKS, "## Joining a cluster", "## A member that has run before"];

@@ -1,4 +1,4 @@
-//! Runs the commands of docs/operations.md, docs/replace-members.md and docs/quorum-loss.md on one
+//! Runs the commands of docs/kubernetes/operations.md, docs/kubernetes/replace-members.md and docs/on-call/lost-quorum-on-kubernetes.md on one
 //! cluster.
 
 mod guides;
@@ -10,7 +10,11 @@ use crate::operator::{Operator, Options};
 use crate::plugin::User;
 use crate::world::{World, whole, world};
 
-const PAGES: [&str; 3] = ["operations.md", "replace-members.md", "quorum-loss.md"];
+const PAGES: [&str; 3] = [
+    "kubernetes/operations.md",
+    "kubernetes/replace-members.md",
+    "on-call/lost-quorum-on-kubernetes.md",
+];
 
 /// Headings of the blocks that are run, in this order.
 const ORDER: [&str; 7] = [

@@ -1,4 +1,4 @@
-//! The fields of docs/configuration.md reach the member, its Pod and the Services.
+//! The fields of docs/kubernetes/cluster-spec.md reach the member, its Pod and the Services.
 
 use serde_json::{Value, json};
 use testkit::{eventually, pages};
@@ -29,7 +29,7 @@ fn the_examples_of_the_configuration_page_take_effect() {
     let level = "pod-security.kubernetes.io/enforce=restricted";
     world.kubectl(&["label", "namespace", &cluster.ns.name, level]);
     cluster.kubectl(&["create", "serviceaccount", "orders"]);
-    for block in pages::blocks_of("configuration.md", "yaml") {
+    for block in pages::blocks_of("kubernetes/cluster-spec.md", "yaml") {
         let example: Value = serde_yaml::from_str(&block.text).expect("the example is valid YAML");
         let patch = format!("--patch={example}");
         cluster.kubectl(&["patch", "qc/q", "--type=merge", "--warnings-as-errors", &patch]);

@@ -26,7 +26,7 @@ fn the_commands_of_the_gitops_page_work() {
     cluster.name = "orders".to_owned();
     let n = cluster.ns.name.as_str();
     let mut operator = Operator::start(world, &Options::of(n));
-    let mut page = Page::open(world, n, "gitops.md");
+    let mut page = Page::open(world, n, "kubernetes/gitops.md");
     page.replace("[default]", &format!("[{n}]"));
     page.replace("=argocd ", &format!("={n} "));
     page.replace(

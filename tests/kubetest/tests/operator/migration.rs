@@ -75,7 +75,7 @@ fn a_release_of_bitnami_moves_with_the_commands_of_the_page() {
     let clients = source.start_clients(LIGHT_LOAD);
     let old_service = service(&cluster);
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
-    let mut page = open(&cluster, "migrate-with-the-operator.md");
+    let mut page = open(&cluster, "migrate/with-the-operator.md");
     page.replace("http://etcd:2379", &source.endpoint());
     let small = "replicas: 1\n  membership: {minHealthySeconds: 0}\n  options: {extraArgs: [--bcrypt-cost=4]}";
     page.replace("replicas: 3", small);
@@ -83,7 +83,7 @@ fn a_release_of_bitnami_moves_with_the_commands_of_the_page() {
     // The page creates its own.
     cluster.kubectl(&["delete", "pvc", "backups"]);
 
-    let mut blocks = testkit::pages::blocks_of("migrate-helm.md", "sh").into_iter();
+    let mut blocks = testkit::pages::blocks_of("migrate/from-helm.md", "sh").into_iter();
     let copies = blocks.find(|block| block.heading == "Copy the Secrets").unwrap();
     page.shell(&copies.text.replace("shop-etcd", "etcd"));
     let shown = page.run("Dry run");
@@ -164,7 +164,7 @@ fn a_cluster_is_handed_over_with_the_commands_of_the_page() {
     cluster.until_ready(1, STEP);
     cluster.etcdctl().ok(&["put", "kept", "yes"]);
 
-    let mut page = open(&cluster, "hand-over-to-etcd.md");
+    let mut page = open(&cluster, "migrate/hand-over-to-etcd.md");
     page.replace("http://etcd-0.example:2380", &source.pods().members[0].peer_url);
     let shown = page.run("Add the members of etcd");
     assert!(shown.contains("start etcd on an empty data directory"), "{shown}");

@@ -1,6 +1,6 @@
 //! The chart's alerts and dashboard, with a real Prometheus and real faults.
 //!
-//! To add an alert, add its rule to the chart's `files/alerts.yaml`, a row to docs/monitoring.md, and
+//! To add an alert, add its rule to the chart's `files/alerts.yaml`, a row to docs/kubernetes/monitoring.md, and
 //! `prometheus.assert_fires(&["Name"], || cause the fault)` to a test in this file.
 
 use std::fs::{self, File};
@@ -27,13 +27,17 @@ use crate::world::{Ns, World, workspace};
 
 #[test]
 fn every_alert_has_a_fault_and_is_documented() {
-    let page = fs::read_to_string(workspace().join("docs/monitoring.md")).expect("the page exists");
+    let page = fs::read_to_string(workspace().join("docs/kubernetes/monitoring.md"))
+        .expect("the page exists");
     let alerts = alert_names(&chart_file("alerts.yaml"));
     assert!(alerts.len() > 20, "{alerts:?}");
     for alert in alerts {
         let has_fault = include_str!("monitoring.rs").contains(&format!("{alert:?}"));
         assert!(has_fault, "no test in this file causes {alert}");
-        assert!(page.contains(&format!("| `{alert}`")), "docs/monitoring.md lacks {alert}");
+        assert!(
+            page.contains(&format!("| `{alert}`")),
+            "docs/kubernetes/monitoring.md lacks {alert}"
+        );
     }
 }
 
@@ -218,7 +222,7 @@ fn the_commands_of_the_monitoring_page_work() {
         testkit::eventually(kind, STEP, || world.control.kubectl(&["get", &name]));
     }
     let namespace = Ns::new(world, "monitoring");
-    let mut page = Page::open(world, &namespace.name, "monitoring.md");
+    let mut page = Page::open(world, &namespace.name, "kubernetes/monitoring.md");
     page.install_operator_chart(&namespace.name);
     let listed = page.run("With the Prometheus operator");
     for part in ["-members", "prometheusrule.", "-dashboard"] {

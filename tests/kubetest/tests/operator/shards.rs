@@ -1,4 +1,4 @@
-//! The commands of docs/shards.md, and a second API server on its three clusters.
+//! The commands of docs/kubernetes/shards.md, and a second API server on its three clusters.
 
 use serde_json::json;
 use testkit::{report_skipped_test, tool};
@@ -28,7 +28,7 @@ fn an_api_server_keeps_its_events_and_leases_in_clusters_of_their_own() {
         cluster.name = name.to_owned();
         tls_of(&cluster, &json!({}))["extraNames"][0].clone()
     });
-    let mut page = Page::open(world, &cluster.ns.name, "shards.md");
+    let mut page = Page::open(world, &cluster.ns.name, "kubernetes/shards.md");
     let names = format!("enabled: true\n    extraNames: {}", json!(addresses));
     page.replace("enabled: true", &names);
     page.replace("replicas: 3", "replicas: 1");

@@ -1,4 +1,4 @@
-//! The commands of docs/storage.md while a client writes. The test acts as the storage driver.
+//! The commands of docs/kubernetes/storage.md while a client writes. The test acts as the storage driver.
 
 use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
@@ -112,7 +112,7 @@ fn volumes_grow_and_are_replaced_one_at_a_time() {
     first["storage"]["className"] = json!("standard");
     cluster.apply(&first);
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
-    let mut page = Page::open(world, &cluster.ns.name, "storage.md");
+    let mut page = Page::open(world, &cluster.ns.name, "kubernetes/storage.md");
     cluster.until_ready(3, STEP * 2);
 
     let pods = operator.created_pods().len();

@@ -425,7 +425,7 @@ fn a_new_cluster_with_tls_accepts_only_clients_with_its_certificate() {
         return;
     };
     let cluster = Cluster::planned(world, "tls");
-    let guide = include_str!("../../../../docs/kubernetes.md");
+    let guide = include_str!("../../../../docs/start/on-kubernetes.md");
     let example = guide.split("YAML\n").nth(1).unwrap();
     let mut spec = serde_yaml::from_str::<serde_json::Value>(example).unwrap()["spec"].take();
     spec["tls"]["extraNames"] = tls_of(&cluster, &json!({}))["extraNames"].take();

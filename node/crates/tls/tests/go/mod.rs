@@ -16,7 +16,7 @@ use tls::{
 };
 use tokio::io::AsyncReadExt as _;
 
-/// The reasons for which a member refuses what Go accepts; `docs/certificates.md` lists them.
+/// The reasons for which a member refuses what Go accepts; `docs/machines/certificate-files.md` lists them.
 const STRICTER: [&str; 5] = [
     "P-224",
     "RSA 1024",

@@ -2,7 +2,7 @@
 
 use super::mode::Mode;
 
-/// One load, which is one row of the table in `docs/performance.md`.
+/// One load, which is one row of the table in `docs/reference/performance.md`.
 #[derive(Debug)]
 pub(crate) struct Row {
     pub(crate) name: &'static str,

@@ -1,4 +1,4 @@
-//! Formats the report as JSON. `docs/migrate-check.md` describes the format, which is stable: keys
+//! Formats the report as JSON. `docs/migrate/check.md` describes the format, which is stable: keys
 //! may be added.
 
 use migration::way_out::WayOut;

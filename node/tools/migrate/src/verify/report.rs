@@ -1,4 +1,4 @@
-//! Formats a comparison as text or as JSON. `docs/migrate-verify.md` describes the JSON, which is
+//! Formats a comparison as text or as JSON. `docs/migrate/verify.md` describes the JSON, which is
 //! stable: keys may be added.
 
 use std::collections::BTreeMap;

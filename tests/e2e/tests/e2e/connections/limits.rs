@@ -124,7 +124,7 @@ fn grpc_is_not_served_over_http1_and_not_offered_to_web_pages() {
             assert_eq!(responses[0], responses[1]);
         }
     }
-    // docs/known-differences.md: etcd allows the request, which works with TLS and HTTP/2.
+    // docs/reference/known-differences.md: etcd allows the request, which works with TLS and HTTP/2.
     let allows = |endpoint| {
         let response = send(endpoint, "OPTIONS", "127.0.0.1");
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
@@ -435,7 +435,7 @@ fn health_checks_are_answered_while_a_large_response_is_encoded() {
     assert!(answered >= 20, "only {answered} requests were answered before the response began");
 }
 
-/// docs/known-differences.md: etcd announces no limit of streams, and 16 MiB of headers.
+/// docs/reference/known-differences.md: etcd announces no limit of streams, and 16 MiB of headers.
 #[test]
 fn the_limits_of_a_connection_are_announced() {
     const STREAMS: u16 = 3;

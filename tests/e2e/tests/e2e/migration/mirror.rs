@@ -1,4 +1,4 @@
-//! `docs/migrate-mirror.md`: a mirror follows etcd while clients write, and takes its clients over.
+//! `docs/migrate/mirror.md`: a mirror follows etcd while clients write, and takes its clients over.
 
 use std::io::Write as _;
 

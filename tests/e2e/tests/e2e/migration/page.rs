@@ -1,4 +1,4 @@
-//! The commands of `docs/migrate-from-etcd.md` and `migrate-mirror.md`, and the output that they show.
+//! The commands of `docs/migrate/on-machines.md` and `mirror.md`, and the output that they show.
 //!
 //! Each block of code, except one of `text`, follows a comment `<!-- step: NAME -->`. A block of `sh` is a script. In a
 //! block of `console`, the lines that begin with `$` are the script, and the others its output.
@@ -10,7 +10,7 @@ use testkit::pages;
 const STEP: &str = "step: ";
 
 fn page() -> String {
-    ["migrate-from-etcd.md", "migrate-mirror.md"].map(pages::read).concat()
+    ["migrate/on-machines.md", "migrate/mirror.md"].map(pages::read).concat()
 }
 
 /// A block of the page.

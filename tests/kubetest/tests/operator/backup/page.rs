@@ -1,5 +1,5 @@
-//! Runs the commands of docs/backup.md and docs/restore.md, and applies the schedule of
-//! docs/kubernetes.md.
+//! Runs the commands of docs/kubernetes/backup.md and docs/kubernetes/restore.md, and applies the schedule of
+//! docs/start/on-kubernetes.md.
 
 use serde_json::json;
 use testkit::pages;
@@ -30,7 +30,8 @@ fn the_commands_of_the_page_work() {
     let mut cluster = Cluster::planned(world, "shop");
     cluster.name = "orders".to_owned();
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
-    let mut page = Page::open(world, &cluster.ns.name, "backup.md").and("restore.md");
+    let mut page =
+        Page::open(world, &cluster.ns.name, "kubernetes/backup.md").and("kubernetes/restore.md");
     // Without the pause, the restore of a point in time has to wait for the next upload.
     page.replace("sleep 10", "true");
     page.replace(ENDPOINT, &s3.url);
@@ -67,7 +68,7 @@ fn the_commands_of_the_page_work() {
     assert!(s3.files("before-upgrade").is_empty());
     assert_contains(&run(&mut page, "When something fails"), "create the bucket");
 
-    let mut examples = pages::blocks_of("kubernetes.md", "yaml").into_iter();
+    let mut examples = pages::blocks_of("start/on-kubernetes.md", "yaml").into_iter();
     let schedule =
         examples.find(|block| block.text.contains("QuorateBackupSchedule")).unwrap().text;
     page.shell(&format!("kubectl apply -f - <<YAML\n{}YAML", schedule.replace(ENDPOINT, &s3.url)));

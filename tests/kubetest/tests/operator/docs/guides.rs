@@ -1,4 +1,4 @@
-//! Runs the commands of docs/networking.md and docs/sizing.md.
+//! Runs the commands of docs/kubernetes/networking.md and docs/start/sizing.md.
 
 use serde_json::json;
 
@@ -19,7 +19,7 @@ fn the_commands_of_the_networking_page_work() {
     let n = cluster.ns.name.as_str();
     let _operator = Operator::start(world, &Options::of(n));
     cluster.apply(&spec(1));
-    let mut page = Page::open(world, n, "networking.md");
+    let mut page = Page::open(world, n, "kubernetes/networking.md");
     page.install_operator_chart(n);
     cluster.until_ready(1, STEP);
     let endpoints = page.run("Ports");
@@ -58,7 +58,7 @@ fn the_commands_of_the_sizing_page_work() {
     };
     let cluster = Cluster::planned(world, "sizing");
     let _operator = Operator::start(world, &Options::of(&cluster.ns.name));
-    let mut page = Page::open(world, &cluster.ns.name, "sizing.md");
+    let mut page = Page::open(world, &cluster.ns.name, "start/sizing.md");
     if !whole() {
         page.replace("replicas: 3", "replicas: 1\n  membership: {minHealthySeconds: 0}");
     }

@@ -1,4 +1,4 @@
-//! `docs/migrate-helm.md` with real Helm: etcd is a dependency of `testdata/shop`, whose clients list
+//! `docs/migrate/from-helm.md` with real Helm: etcd is a dependency of `testdata/shop`, whose clients list
 //! single Pods.
 
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ fn move_out(test: &str, generation: u32, replicas: u32) {
         return;
     };
     let mut cluster = Cluster::planned(world, "subchart");
-    let mut page = Page::open(world, &cluster.ns.name, "migrate-helm.md");
+    let mut page = Page::open(world, &cluster.ns.name, "migrate/from-helm.md");
     let chart = workspace().join("tests/kubetest/testdata/shop");
     let chart = chart.display().to_string();
     // No Job runs here, so an upgrade with the hook fails at the timeout.

@@ -1,4 +1,4 @@
-//! The commands of docs/tls.md and docs/users.md, with the controllers of cert-manager.
+//! The commands of docs/kubernetes/managed-tls.md and docs/kubernetes/managed-users.md, with the controllers of cert-manager.
 
 use std::process::{Child, Command, Stdio};
 
@@ -53,7 +53,8 @@ fn the_commands_of_the_tls_page_work_with_cert_manager() {
     cluster.name = "orders".to_owned();
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let _cert_manager = CertManager::start(world, &cluster.ns.name);
-    let mut page = Page::open(world, &cluster.ns.name, "tls.md").and("users.md");
+    let mut page = Page::open(world, &cluster.ns.name, "kubernetes/managed-tls.md")
+        .and("kubernetes/managed-users.md");
     // A new authority is used after 12 seconds, and the operator renews certificates after 80.
     let tls = tls_of(&cluster, &json!({"duration": "2m"}));
     page.replace("tls:\n    enabled: true", &format!("tls: {tls}"));

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Nothing is written before these checks. Each error states the cause, what was seen, and what to
-//! do next. `docs/start-errors.md` lists them, and a test of the program produces each one.
+//! do next. `docs/on-call/start-errors.md` lists them, and a test of the program produces each one.
 
 mod join;
 mod members;

@@ -1,7 +1,7 @@
 //! Generated traffic on a cluster of Quorate and etcd: users, outdated tokens, leases with the keys
 //! of several users, nested transactions, compactions and alarms.
 //!
-//! Each request goes to a random member, unless `docs/known-differences.md` lists it for a release
+//! Each request goes to a random member, unless `docs/reference/known-differences.md` lists it for a release
 //! in the cluster and the check accepts that release. Such a request goes to Quorate, which must
 //! keep the members equal before the proposal.
 
