@@ -46,7 +46,7 @@ impl Severity {
 
 macro_rules! codes {
     ($($name:ident $text:literal $severity:ident $method:expr;)*) => {
-        /// The kind of a finding. `docs/migrate/check.md` describes each.
+        /// The kind of a finding. `docs/migrate/check.md` lists each.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Code {
             $($name),*

@@ -9,6 +9,16 @@
 //!
 //! The requests of one step run concurrently, so the command ends after four timeouts at most. All of
 //! them only read; `access` names those that pass through the raft log.
+//!
+//! | from | what is read |
+//! |---|---|
+//! | the given endpoints | whether auth is on and the history is compacted; with auth, the roles |
+//! | each client URL | `Status`, `MemberList`, `/version`, `/metrics`, `/debug/vars`, `/v2/keys/` |
+//! | each peer URL | `/members`, `/version`, `/downgrade/enabled` |
+//!
+//! The round-trip time is that of the fastest TCP handshake. A member's command line comes from
+//! `/debug/vars`, and is read by the parser of `quorate` itself. The report has only those values
+//! of flags that cannot be secrets, and escapes control characters from the cluster.
 
 mod access;
 mod client_ports;
