@@ -7,7 +7,13 @@ use super::files::sources;
 use crate::{Result, paths};
 
 /// Documents with tables whose last column names the tests that verify the row.
-const TABLES_OF_TESTS: &[&str] = &["docs/reference/known-differences.md", "tests/requirements.md"];
+const TABLES_OF_TESTS: &[&str] = &[
+    "docs/reference/known-differences.md",
+    "docs/reference/known-differences-api.md",
+    "docs/reference/known-differences-cluster.md",
+    "docs/reference/known-differences-settings.md",
+    "tests/requirements.md",
+];
 
 /// Each row of these tables names at least one test, and these tests exist.
 pub(super) fn check() -> Result<Vec<String>> {

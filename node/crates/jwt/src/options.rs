@@ -1,4 +1,7 @@
 //! The options of `--auth-token=jwt,…`.
+//!
+//! Unlike in etcd, a `ttl` like `1.5h30m` is an error, because `jiff` cannot parse it. So are
+//! options with which no login would give a usable token.
 
 use std::collections::BTreeMap;
 
