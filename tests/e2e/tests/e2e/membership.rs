@@ -52,7 +52,7 @@ pub(crate) fn wait_connected(cluster: &Cluster) {
     }
 }
 
-/// Checks that an error has the text that `docs/machines/membership.md` documents for this situation.
+/// Checks that an error has the text of this situation in `docs/on-call/membership-errors.md`.
 fn assert_documented(error: &str, situation: &str) {
     if let Err(wrong) = check_documented(error, situation) {
         panic!("{wrong}");
@@ -77,7 +77,7 @@ fn check_documented(error: &str, situation: &str) -> Result<(), String> {
 }
 
 fn check_documented_below(heading: &str, error: &str, situation: &str) -> Result<(), String> {
-    let rows = crate::documented::cases("machines/membership.md", heading);
+    let rows = crate::documented::cases("on-call/membership-errors.md", heading);
     let row = rows.iter().find(|row| row[0] == situation);
     let row = row.unwrap_or_else(|| panic!("{situation:?} is not in the document"));
     if crate::documented::matches(error, &row[1]) {

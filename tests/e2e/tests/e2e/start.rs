@@ -1,7 +1,8 @@
 //! Starts that must fail: the member reports the reason and writes nothing.
 //!
-//! `docs/on-call/start-errors.md` lists all cases. Each row there must be produced here by the real
-//! program, with the documented text, and each case here must have its row there.
+//! `docs/on-call/start-errors.md` and `docs/on-call/join-errors.md` list all cases. Each row there
+//! must be produced here by the real program, with the documented text, and each case here must
+//! have its row there.
 
 mod discovery;
 pub(crate) mod dns;
@@ -21,9 +22,14 @@ use crate::documented;
 const MISSING: &str = "etcdctl is missing; run `make tools`";
 
 const PAGE: &str = "on-call/start-errors.md";
+const JOIN_PAGE: &str = "on-call/join-errors.md";
 const DISKS: &str = "## Directories and disks";
-const HEADINGS: &[&str] =
-    &["## Names and URLs", DISKS, "## Joining a cluster", "## A member that has run before"];
+const TABLES: &[(&str, &str)] = &[
+    (PAGE, "## Names and URLs"),
+    (PAGE, DISKS),
+    (JOIN_PAGE, "## Joining a cluster"),
+    (PAGE, "## A member that has run before"),
+];
 
 /// The user `nobody`.
 const NOBODY: u32 = 65_534;
@@ -47,14 +53,13 @@ fn promise_12_every_failed_start_reports_the_documented_error_and_writes_nothing
         });
         groups.map(|group| group.join().expect("the cases finish"))
     });
-    compare_with_document(HEADINGS, outputs.into_iter().flatten().collect());
+    compare_with_document(TABLES, outputs.into_iter().flatten().collect());
 }
 
-/// Compares the outputs with the tables after these headings of the page.
-fn compare_with_document(headings: &[&str], mut outputs: Outputs) {
+/// Compares the outputs with these tables, each named by its page and its heading.
+fn compare_with_document(tables: &[(&str, &str)], mut outputs: Outputs) {
     let mut problems = Vec::new();
-    let cases = |heading: &&str| documented::cases(PAGE, heading);
-    for row in headings.iter().flat_map(cases) {
+    for row in tables.iter().flat_map(|(page, heading)| documented::cases(page, heading)) {
         let [situation, pattern, remedy] = &row[..] else {
             panic!("three cells are expected: {row:?}");
         };

@@ -130,10 +130,10 @@ fn listings_in_the_documentation_match_the_scenarios() {
     }
 }
 
-/// docs/on-call/troubleshooting.md explains the reasons by name.
+/// docs/on-call/operator-waits.md explains the reasons by name.
 #[test]
 fn the_documentation_explains_the_planners_reasons() {
-    let page = include_str!("../../../../../docs/on-call/troubleshooting.md");
+    let page = include_str!("../../../../../docs/on-call/operator-waits.md");
     let source = include_str!("../../src/waiting.rs");
     let (_, table) = page.split_once("## The operator waits").unwrap();
     let (table, _) = table.split_once("\n## ").unwrap();

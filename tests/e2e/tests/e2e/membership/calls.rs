@@ -58,7 +58,7 @@ fn invalid_calls_return_the_errors_of_etcd() {
     let runtime = tokio::runtime::Runtime::new().expect("the runtime can be created");
     let (etcd, quorate) = runtime.block_on(async { (calls(&etcd).await, calls(&quorate).await) });
     let mut differences = Vec::new();
-    let mut rows = documented::cases("machines/membership.md", REFUSALS);
+    let mut rows = documented::cases("on-call/membership-errors.md", REFUSALS);
     rows.retain(|row| !row[0].contains(": "));
     for (situation, result) in &quorate {
         let row = rows.iter().find(|row| row[0] == *situation);

@@ -581,7 +581,7 @@ fn undocumented(observed: &[Observed], long: bool) -> Vec<String> {
 
 /// The documented cases `situation: step`, as situation, step, answer and remedy.
 fn documented_steps() -> Vec<documented::Row> {
-    let cases = documented::cases("machines/membership.md", super::REFUSALS);
+    let cases = documented::cases("on-call/membership-errors.md", super::REFUSALS);
     let steps = cases.iter().filter_map(|case| {
         let (situation, step) = case[0].split_once(": ")?;
         Some([&[situation.to_owned(), step.to_owned()], &case[1..]].concat())

@@ -262,7 +262,7 @@ fn promise_01_a_failed_discovery_reports_the_documented_error_and_writes_nothing
     unreachable(&mut outputs);
     login(&mut outputs, dir.path());
     srv_records(&mut outputs, dir.path());
-    compare_with_document(&[HEADING], outputs);
+    compare_with_document(&[(super::JOIN_PAGE, HEADING)], outputs);
 }
 
 /// Tokens and registrations with which a member cannot start.
@@ -398,7 +398,7 @@ fn srv_records(outputs: &mut Outputs, dir: &Path) {
 /// Reports cases that cannot run here, and gives them their documented messages.
 fn as_documented(outputs: &mut Outputs, cases: &[&'static str], reason: &str) {
     report_skipped_test("failed_discovery", reason);
-    for row in documented::cases(super::PAGE, HEADING) {
+    for row in documented::cases(super::JOIN_PAGE, HEADING) {
         if let Some(case) = cases.iter().find(|case| **case == row[0]) {
             outputs.insert(*case, Ok(vec![row[1].clone()]));
         }

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Nothing is written before these checks. Each error states the cause, what was seen, and what to
-//! do next. `docs/on-call/start-errors.md` lists them, and a test of the program produces each one.
+//! do next. `docs/on-call/start-errors.md` and `docs/on-call/join-errors.md` list them, and a test
+//! of the program produces each one.
 
 mod join;
 mod members;
