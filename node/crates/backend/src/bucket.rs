@@ -1,4 +1,14 @@
 //! The buckets of etcd's database.
+//!
+//! The root bucket is a tree whose leaves map names to buckets: root page u64, sequence u64. A
+//! bucket that fits into one leaf of at most a quarter of a page is stored inline, as a page after
+//! these 16 bytes; its root page is then 0.
+//!
+//! The first commit creates missing buckets, as etcd does when it starts. Nested buckets, which
+//! etcd never creates, are kept, but a file that has them cannot be defragmented.
+//!
+//! `meta` holds `consistent_index` and `term` of the last applied entry, each in 8 big-endian
+//! bytes.
 
 /// A bucket of etcd. Other buckets in a file are kept unchanged and can be read by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -5,6 +5,9 @@
 //! applied to the copy too; the rest will be copied later. So in the end both files have the same
 //! content, and one rename replaces the old one. Readers of the old file keep it until they are
 //! dropped.
+//!
+//! The copy is `db.tmp.<n>`. It is synced and renamed to `db`, and the directory is synced, before
+//! the next commit.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

@@ -31,7 +31,18 @@
 //!
 //! Not in this crate: the meaning of keys and values (except consistent index and term), revisions,
 //! the log, time, threads. There is no unsafe code; `platform` maps the file into memory.
-//! `docs/internals/member-files.md` specifies the file format.
+//!
+//! # Format
+//!
+//! The format is version 2 of bbolt, and Quorate and bbolt can each continue a file of the other.
+//! The file is an array of pages of one size, numbered from 0. The size is a power of two from 1
+//! KiB to 64 KiB; new files have pages of 4 KiB. Pages 0 and 1 are meta pages. Every other page
+//! below the high water mark is a branch, a leaf, an overflow of one of them, the freelist, or
+//! free. All numbers are little-endian, except for those in etcd's keys and values.
+//!
+//! The modules specify the rest: `page`, `meta` and `bucket` the bytes, `store` and `open` the
+//! order of writes and syncs, and `snapshot` a copy. `docs/internals/member-files.md` has the
+//! assumptions about the disk.
 #![forbid(unsafe_code)]
 
 mod arrival;

@@ -5,6 +5,14 @@
 //! | magic | version | page size | flags | root u64 | seq u64 | freelist | high water mark | txid | checksum |
 //! ```
 //! The checksum is FNV-1a (64 bits) over bytes 16..72 of the page.
+//!
+//! `root` and `seq` are those of the root bucket; `flags` and `seq` are 0. The high water mark is
+//! one above the highest page ever used. A database with a `txid` of 2^63 or more is rejected as
+//! damaged.
+//!
+//! Transaction `n` writes page `n % 2`. The meta page of the later transaction is used, or the
+//! other one if its magic, version, checksum or fields are invalid. If page 0 is invalid, page 1 is
+//! searched for with each page size.
 
 use crate::page::{FLAG_META, PAGE_HEADER_BYTES, PageHeader, read_u32, read_u64};
 

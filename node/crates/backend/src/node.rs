@@ -1,4 +1,8 @@
 //! Nodes: pages in memory before they are split and written.
+//!
+//! A leaf or branch larger than a page is split where it reaches 90 % of a page in the bucket
+//! `key`, and 50 % elsewhere (bbolt's fill percent, as set by etcd). A node that falls below half
+//! of that after deletions is merged with a neighbour.
 
 use std::borrow::Cow;
 use std::ops::Range;

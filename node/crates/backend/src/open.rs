@@ -1,4 +1,12 @@
 //! Opens or creates the database file.
+//!
+//! A new file is created in this order: root page (page 2), `fdatasync`, both meta pages,
+//! `fdatasync`, sync of the directory. A file that holds only zeros and parts of the root page was
+//! not completed, and is created again.
+//!
+//! Pages below the high water mark that no tree refers to are free. An existing freelist is not
+//! read, and its pages are free after the first commit. Remains of an interrupted defragmentation
+//! are removed.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

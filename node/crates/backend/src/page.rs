@@ -8,6 +8,14 @@
 //! ```
 //! `pos` is relative to the start of the element. Numbers are little-endian. (bbolt uses the byte
 //! order of the machine; of the machines that etcd supports, only s390x is big-endian.)
+//!
+//! `id` is the number of the page, or 0 for an inline page. The 16 bits of `flags` are its kind: 1
+//! branch, 2 leaf, 4 meta, 16 freelist. `overflow` is the number of following pages that belong to
+//! this one. In a leaf element, the flag 1 marks a value that is a bucket.
+//!
+//! Keys and values are in the order of the elements, without gaps, and a value follows its key.
+//! Keys are in strictly ascending order and never empty. The key of an element in a branch is the
+//! first key of the child, which holds all keys below that of the next element.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,7 @@
 //! Writes the pages of a commit, and grows the file for them.
+//!
+//! The file may be longer than its pages: it grows in steps of 16 MiB, or only by the needed length
+//! if the disk has no space for a whole step. The space is reserved before it is written.
 
 use std::path::Path;
 

@@ -8,7 +8,7 @@
 //!   database.
 //!
 //! So the file keeps its length while it is open elsewhere, and loses its meta pages before its lock
-//! is released.
+//! is released, unless it has another name.
 
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};

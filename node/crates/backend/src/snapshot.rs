@@ -1,4 +1,8 @@
 //! A copy of the file as of one commit.
+//!
+//! It consists of the pages of one transaction up to its high water mark. Both meta pages refer to
+//! that transaction: page 0 with its ID, page 1 with the ID before it. The content of free pages is
+//! undefined.
 
 use std::sync::Arc;
 

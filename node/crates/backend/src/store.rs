@@ -1,4 +1,18 @@
 //! The file: allocation and reuse of pages, and the order of writes and syncs in a commit.
+//!
+//! A commit has these steps:
+//!
+//! 1. The changed leaves, and the branches above them, are written to free pages, lowest first;
+//!    adjacent pages in one write.
+//! 2. `fdatasync`.
+//! 3. The meta page; `fdatasync`.
+//!
+//! If step 1 or 2 fails, the transaction has no effect, and all of it is written again. If step 3
+//! fails, the meta page may still be on the disk after a power failure. Until a later meta page is
+//! durable, the pages that it refers to are not overwritten.
+//!
+//! A page that a transaction no longer refers to is reused when that transaction is durable and no
+//! view or snapshot of an older transaction uses the page.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};

@@ -25,7 +25,31 @@
 //!
 //! This crate does not use the log: the caller must save the file first and the log's record after
 //! it. It does not interpret the contents of a snapshot, and uses no network or logging.
-//! `docs/internals/member-files.md` describes the format.
+//! `docs/internals/member-files.md` has the assumptions about the disk.
+//!
+//! # Format
+//!
+//! The numbers in the names are 16 lower-case hexadecimal digits. A `.snap` file is a proto2
+//! message:
+//!
+//! ```text
+//! file              { uint32 crc = 1; bytes data = 2 }    crc is the CRC-32C of data
+//! its data          raftpb.Snapshot { bytes data = 1; SnapshotMetadata metadata = 2 }
+//! SnapshotMetadata  { ConfState conf_state = 1; uint64 index = 2; uint64 term = 3 }
+//! ```
+//!
+//! The inner `data` is the JSON of the v2 store. etcd 3.5 reads it, 3.6 can read it, and 3.7 only
+//! writes it; a start of Quorate reads it to correct the members of the database. A file without
+//! data or with a `crc` of 0 is damaged. The newest snapshot is the one with the last name for
+//! which the log has a valid record.
+//!
+//! etcd writes `.snap` files under their final name and does not sync the directory; the result is
+//! the same.
+//!
+//! A member takes a snapshot in this order: it commits the index in the database, writes the
+//! `.snap` file, writes the snapshot record to the log, and only then removes segments and older
+//! `.snap` and `.snap.db` files. When it receives a snapshot, it first saves the `.snap.db` file
+//! and then passes the message to raft; to install the file, it renames it to `db`.
 #![forbid(unsafe_code)]
 
 mod database;

@@ -33,8 +33,11 @@
 //! that were synced before stay readable.
 //!
 //! This crate contains no raft rules, does not decide when to take a snapshot, and uses no threads,
-//! clock or logging. `docs/internals/member-files.md` describes the format to the byte, and what it assumes of the
-//! disk.
+//! clock or logging.
+//!
+//! The same calls write the same bytes as etcd's package `wal`. The modules specify the format:
+//! `names` the files, `record` their bytes, `write` the order of writes and syncs, and `open` the
+//! recovery. `docs/internals/member-files.md` has the assumptions about the disk.
 #![forbid(unsafe_code)]
 
 mod decode;

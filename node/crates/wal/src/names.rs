@@ -1,4 +1,19 @@
 //! File names in the log's directory: segments, and the files that a log leaves behind.
+//!
+//! ```text
+//! <sequence>-<index>.wal  a segment; both numbers are 16 lower-case hexadecimal digits
+//! 0.tmp, 1.tmp            the next segment: preallocated, without records; may be left over
+//! <segment>.wal.broken    a copy of a segment from before a torn tail was cut off; never read
+//! ```
+//!
+//! Sequence numbers begin at 0 and have no gaps. The index in the name is that of the first entry
+//! that can follow: one more than the index of the last entry (or later snapshot) saved before. It
+//! may be lower than the index in the name of the previous segment, if a new leader replaced
+//! entries. The log after an index begins in the last segment whose index is not greater.
+//!
+//! A new log is created in a directory without other files (except for `lost+found`), as `0.tmp`,
+//! which is synced and then renamed. No other file is removed, and the directory may be a mount
+//! point.
 
 use std::fmt;
 use std::path::Path;

@@ -1,4 +1,38 @@
 //! Recovery: reads a log from its files, to continue it or only to inspect it.
+//!
+//! Recovery starts from a snapshot. It reads the records in order, from the segment that the index
+//! of the snapshot selects.
+//!
+//! - An entry replaces the entry of the same index and all entries after it. This also applies to
+//!   an entry that the snapshot covers: it replaces all entries read so far. (etcd skips such an
+//!   entry and keeps the later ones; after a restart it can hold entries that were replaced.)
+//! - An entry whose index is more than one beyond the last entry is an error.
+//! - The last state record is valid.
+//! - The log must have a record of the snapshot with the same term.
+//! - If the term of a snapshot record differs from that of the entry at its index, the snapshot was
+//!   received from a leader. Once a state commits it, it replaces all entries before it in the log,
+//!   also those with a higher index. etcd keeps these entries.
+//! - A snapshot record is valid if its index is not beyond the commit index of the last state. The
+//!   record is written after the snapshot file is durable, so every valid snapshot has its file.
+//! - etcd starts from the last valid record, so a member does not record its own snapshot after it
+//!   has received a newer one.
+//!
+//! # Torn tail
+//!
+//! A record in the last segment is torn if
+//!
+//! - the file ends within its frame, and the record's own fields do not contradict the length of
+//!   the frame; or
+//! - it cannot be decoded or its checksum is wrong, and its part of some 512-byte sector is all
+//!   zeros.
+//!
+//! The segment is then copied to `.broken` and truncated before that frame. No record in the
+//! removed part was acknowledged.
+//!
+//! When a log is opened for writing, everything after its last record is cleared to zeros, and the
+//! segment, its directory and the parent directory are synced before the first write. So a record
+//! never partly overwrites the remains of an older one, and a power failure cannot remove records
+//! that recovery has read.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -7,6 +7,28 @@
 //! │ bits 56-63: 0x80 | pad, 0 if no pad  │ data=3 bytes                  │     │
 //! └──────────────────────────────────────┴───────────────────────────────┴─────┘
 //! ```
+//!
+//! A segment is a sequence of frames without gaps, each at a multiple of 8 bytes. A length of 0, or
+//! the end of the file, ends the segment.
+//!
+//! A record is the proto2 message `{ int64 type = 1; uint32 crc = 2; bytes data = 3 }`, with the
+//! fields in this order; `type` and `crc` are always written. The types and their data are:
+//!
+//! 1. Metadata: `{ uint64 node_id = 1; uint64 cluster_id = 2 }`; zeros are written. It is the
+//!    second record of every segment, and the same in all.
+//! 2. Entry: `raftpb.Entry`.
+//! 3. State: `raftpb.HardState`. It follows the entries of a save, and the metadata of every
+//!    segment except the first, if there is a state.
+//! 4. CRC: no data. It is the first record of every segment.
+//! 5. Snapshot: `{ uint64 index = 1; uint64 term = 2; raftpb.ConfState conf_state = 3 }`; zeros are
+//!    written for index and term. The third record of the first segment is one with index 0 and
+//!    term 0, and the others are wherever a snapshot was taken or received. That first one, and
+//!    those from before etcd 3.5, have no `conf_state`.
+//!
+//! The checksum is a running CRC-32C (Castagnoli) over the data of all records of all segments,
+//! without frames, types and padding. The `crc` of a record is the running value after its data.
+//! That of type 4 is the running value before the segment (0 in the first), with which a segment
+//! can be verified without the previous ones.
 
 use bytes::Bytes;
 use prost::Message;

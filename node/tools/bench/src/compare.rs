@@ -10,6 +10,9 @@
 //! machine they would compete for the CPU. Other load on the machine differs between rounds.
 //! Therefore there are three rounds, throughput and latency are evaluated only if etcd's own rounds
 //! agree, and the most important figure is CPU time per operation, which varies least.
+//!
+//! The responses must have similar sizes on both sides. Otherwise the two did different work, and
+//! the command fails.
 
 mod control_plane;
 mod figures;

@@ -3,6 +3,9 @@
 //! Most keys have none or one, and then no allocation. That saves memory, and above all time: after a
 //! compaction has freed millions of small blocks, the allocator blocks for tenths of a second to merge
 //! them and to return their pages.
+//!
+//! A key needs about 50 bytes in the index in addition to the key itself. Its first older revision
+//! adds nothing, the second 64 bytes, and each further one 16.
 
 use std::ops::Deref;
 

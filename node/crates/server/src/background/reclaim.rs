@@ -1,4 +1,7 @@
 //! Automatic defragmentation: when the free pages of the database are worth a copy of the rest.
+//!
+//! `docs/start/sizing.md` has the thresholds. A copy is discarded if it is not smaller than the
+//! file, or has more in use than both the file and 80 % of the quota.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,6 +9,18 @@
 //!      ▼                                    ▼
 //! serve; compare in the background     delete stale records; serve
 //! ```
+//!
+//! "Small" means at most 256 MiB in use, and "touched" that the database was modified more than 2 s
+//! after `index.lineage`. The comparison covers the key and the revision of each record.
+//!
+//! - A contradiction is a record that is missing, has another key, or is unknown and above the last
+//!   compaction. If the background finds one, the member stops and removes the cache.
+//! - A stale record is unknown, and at or below the last compaction. If the background finds one,
+//!   it is logged, and the next compaction deletes it.
+//!
+//! A cache of the first format is compared before the member serves, whatever the flags and the
+//! size, also after a later compaction or `etcdutl defrag`. If the consistent index or its term is
+//! in neither fingerprint of the lineage, its stale records are only logged.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

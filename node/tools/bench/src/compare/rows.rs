@@ -1,4 +1,7 @@
 //! The rows of the comparison, in the order in which they run on one cluster.
+//!
+//! Without `--key-space-size`, etcd's `benchmark` writes one key, and so do these rows. The only
+//! client of `put-one` uses the leader on both sides, because a forwarded put costs a third more.
 
 use super::mode::Mode;
 

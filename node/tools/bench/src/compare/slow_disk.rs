@@ -1,4 +1,8 @@
 //! The slow disk of a comparison, and the checks that it is slow.
+//!
+//! A seccomp filter delays each `fdatasync` and `fsync` of the members, and no other system call.
+//! This needs Linux 5.5 or later, and no privileges. The command fails if the median write is
+//! faster than the delay.
 
 use std::fs::File;
 use std::time::Duration;

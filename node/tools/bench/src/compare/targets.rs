@@ -2,6 +2,17 @@
 //!
 //! A missed goal fails the comparison. A goal that Quorate has not reached yet has a limit a little
 //! above today's ratio, and only a missed limit fails. Remove the limit when the goal is met.
+//!
+//! What stands in the way of the goals that have a limit:
+//!
+//! - `kube-20k`, `kube-2k`, `put-one`: a write that arrives alone needs three syncs and six or
+//!   seven messages between the members, and about half of its time is in the kernel. A member does
+//!   not wait for more requests to fill a batch, because that would add latency.
+//! - `lock`: a hand-over is two such writes and a read index.
+//! - `kube-idle`: ten heartbeats a second, each of which wakes five threads.
+//! - `put`, `range-s`: no single part; the kernel takes about a third, and the allocator a tenth.
+//! - `memory`: besides the key index and the newest entries of the log, the allocator keeps freed
+//!   memory for each thread.
 
 use std::fmt;
 

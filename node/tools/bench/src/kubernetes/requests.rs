@@ -1,4 +1,8 @@
 //! The requests of a kube-apiserver, with the headers that etcd's Go client adds.
+//!
+//! A write is a transaction that compares the key's revision, puts the key if it is unchanged, and
+//! reads it otherwise. As in etcd's Go client, a connection sends a different `grpc-timeout` with
+//! each call, and a ping when data arrives.
 
 use api::etcdserverpb::{
     Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest,

@@ -1,6 +1,9 @@
 //! The objects of a Kubernetes cluster, and the schedule of the requests for them.
 //!
 //! The schedule depends only on its arguments, so every server under test gets the same traffic.
+//!
+//! The keys exist before the measurement, and their values are random bytes. The default of one
+//! linearizable read for ten writes is an assumption.
 
 use std::time::Duration;
 

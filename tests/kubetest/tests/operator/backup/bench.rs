@@ -1,5 +1,5 @@
 //! Saves and restores a large database next to etcd's tools, and prints the figures of
-//! docs/reference/performance.md: `make bench-backup`. The long form has 1 GB.
+//! docs/reference/operator-performance.md: `make bench-backup`. The long form has 1 GB.
 
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
