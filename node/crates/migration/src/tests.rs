@@ -244,6 +244,9 @@ const CASES: &[Case] = &[
     (|seen| seen.status(1).database_used_bytes = 500_000_000, "both: database_fragmented@2"),
     (|seen| seen.free(1_499_999_999), "not_yet: disk_full"),
     (|seen| seen.free(1_500_000_000), "both: disk_small"),
+    // Two and a half times the quota plus 700 MB, less the database that the disk has.
+    (|seen| seen.free(5_068_709_119), "both: disk_small"),
+    (|seen| seen.free(5_068_709_120), "both:"),
     (|seen| seen.disk = None, "both: disk_unchecked"),
     // Auth.
     (|seen| seen.access = Access::Unknown("late".into()), "not_yet: auth_unknown"),
@@ -322,7 +325,7 @@ fn a_method_has_only_its_own_findings() {
     let mut observed = healthy(3);
     observed.peers[0].untrusted = Some("unknown".to_owned());
     // Enough only for a disk that has the database already.
-    observed.free(4_000_000_000);
+    observed.free(6_000_000_000);
     assert_eq!(outcome(&observed, Some(Method::InPlace)), "in-place:");
     assert_eq!(outcome(&observed, Some(Method::Join)), "not_yet: peer_untrusted@1 disk_small");
 }

@@ -11,6 +11,8 @@ pub(crate) const QUOTA_BYTES_DEFAULT: i64 = 2 << 30;
 const QUOTA_PERCENT: u64 = 80;
 /// The files of the log with the default settings.
 const LOG_BYTES: u64 = 500_000_000;
+/// What a member leaves free when it defragments by itself.
+const RESERVE_BYTES: u64 = 200_000_000;
 /// Less unused space in a database does not prolong its transfer noticeably.
 const UNUSED_BYTES_MIN: u64 = 100_000_000;
 /// From this version on, etcd does not start with keys of the v2 API by default.
@@ -76,7 +78,9 @@ fn disk(disk: &Disk, cluster: &Cluster, findings: &mut Findings) {
         _ => size,
     };
     let needed = size.saturating_add(LOG_BYTES);
-    let advised = largest.saturating_mul(2).saturating_add(LOG_BYTES) - present;
+    // The rule of docs/start/sizing.md: two files, each of which may exceed the quota by a quarter.
+    let files = largest.saturating_mul(2).saturating_add(largest / 2);
+    let advised = files.saturating_add(LOG_BYTES + RESERVE_BYTES) - present;
     let free = format!("{} has {} free", disk.path, megabytes(disk.free_bytes));
     let next_step = format!("provide {} of free space", megabytes(advised));
     if disk.free_bytes < needed {
