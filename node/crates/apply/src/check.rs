@@ -24,7 +24,8 @@ pub const TXN_DEPTH_MAX: usize = 32;
 
 /// Operations and comparisons of a transaction and all transactions in it. `--max-txn-ops` limits
 /// only each level on its own, so that a request of 1 MB may contain 100,000 of them. The applier
-/// does nothing else while it executes a transaction.
+/// does nothing else while it executes a transaction, so without these limits a small request could
+/// stop all members for hours.
 pub(crate) const TXN_OPS_TOTAL_MAX: usize = 4096;
 
 /// A transaction with one level may have `--max-txn-ops` comparisons and as many operations in each

@@ -41,6 +41,8 @@ pub fn is_read_only(request: &TxnRequest) -> bool {
 
 /// Whether the client has asked for an answer from any member alone: there are operations, and all
 /// are serializable ranges. Comparisons have no such option, so alone they are linearizable.
+/// etcd answers those from the member's own data, but a client that checks its lock with a
+/// comparison must not get an old result.
 #[must_use]
 pub fn is_serializable(request: &TxnRequest) -> bool {
     let is_serializable_range = |op: &RequestOp| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable);

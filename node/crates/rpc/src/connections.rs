@@ -4,6 +4,8 @@
 //! files, and would end. So clients may use only a part of them. If they have used their part, idle
 //! connections are closed, the oldest first, and new ones are accepted only when there is room. The
 //! same happens when connections have used up their memory (the module `footprint`).
+//!
+//! etcd only lets new connections wait, but then a health check gets none.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(of(""), "");
     }
 
-    /// etcd's text has three lines (docs/reference/known-differences.md).
+    /// etcd's text has three lines (docs/reference/known-differences-api.md).
     #[test]
     fn the_error_for_an_unknown_host_names_the_flag() {
         let text = unknown_host("evil.example");

@@ -9,7 +9,8 @@ use crate::Error;
 use crate::der::{self, Der, INTEGER, Identifier, NULL, constructed};
 use crate::ecdsa::Curve;
 
-/// The supported lengths of RSA keys. Go also accepts shorter ones, from 1024 bits.
+/// The supported lengths of RSA keys. Go also accepts shorter ones, from 1024 bits, but they are
+/// weak, and ring does not support them.
 ///
 /// A length is rounded up to whole bytes: some programs generate 2047 bits when asked for 2048.
 pub const RSA_BITS: RangeInclusive<usize> = 2048..=8192;

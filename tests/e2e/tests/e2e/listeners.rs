@@ -171,7 +171,8 @@ fn put(endpoint: &str) -> Option<tonic::Code> {
     })
 }
 
-/// docs/reference/known-differences.md: a member logs at its start which flags have no effect.
+/// A member logs at its start which flags have no effect
+/// (docs/reference/known-differences-settings.md).
 #[test]
 fn flags_without_effect_are_logged_and_pings_are_limited() {
     let flags = [

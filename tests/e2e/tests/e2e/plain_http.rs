@@ -195,7 +195,7 @@ fn http2_with_tls(ports: &Ports) {
     }
 }
 
-/// The rows of docs/reference/known-differences.md.
+/// The rows of docs/reference/known-differences*.md.
 fn known_differences(etcd: &Ports, quorate: &Ports) {
     for (request, of_etcd, of_quorate) in [
         (request("GET /livez", "X: a\r\n b\r\n"), 200, 400),

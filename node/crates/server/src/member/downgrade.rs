@@ -39,6 +39,9 @@ impl Member {
     }
 
     /// Cancels the downgrade. Returns the cluster version.
+    ///
+    /// etcd also reports success if there is no downgrade, or if the cancellation fails. A failure
+    /// must not look like a success, so both are errors here.
     pub async fn downgrade_cancel(&self, raft_client: &RaftClient) -> Result<String, api::Error> {
         self.wait_decisions(raft_client).await?;
         if !self.state.get().cluster.get().downgrade().enabled {

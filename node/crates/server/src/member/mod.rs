@@ -191,6 +191,7 @@ impl Member {
 
     /// Rejects a request that exceeds the space quota. Also raises the NOSPACE alarm, which stops the
     /// writes of all clients, but only if the request `is_accepted` otherwise: valid and permitted.
+    /// etcd raises it for any request, so that a client without a login can stop all writes.
     pub async fn check_quota(
         &self,
         raft_client: &RaftClient,

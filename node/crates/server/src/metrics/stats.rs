@@ -1,8 +1,8 @@
 //! Counters and histograms of a member that only `/metrics` shows.
 //!
 //! The names are etcd's, so that dashboards and alerts work. Metrics of etcd for things that this
-//! member does not do, or does not measure separately, are always zero; `docs/reference/known-differences.md`
-//! lists them.
+//! member does not do, or does not measure separately, are always zero;
+//! `docs/reference/known-differences-settings.md` lists them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -124,7 +124,8 @@ fn a_silent_client_is_pinged_and_closed_unless_it_answers() {
             scope.spawn(|| answering(server));
         }
     });
-    // docs/reference/known-differences.md: etcd has sent no ping there, so the first one is an answer.
+    // etcd has sent no ping there, so the first one is an answer
+    // (docs/reference/known-differences-api.md).
     unwatched.send(&Burst::default().frame(PING, 0, 0, &[0; 8]));
     let first = unwatched.next_of(&[PING]);
     assert_eq!(first.map(|ping| ping.flags), Some(ACK));

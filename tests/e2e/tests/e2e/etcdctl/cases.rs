@@ -29,7 +29,7 @@ pub(super) struct Case {
     /// The indexes of the members in `ETCDCTL_ENDPOINTS`; `None` for all.
     pub endpoints: Option<Vec<usize>>,
     pub expected: Expected,
-    /// Quorate intentionally differs; see docs/reference/known-differences.md.
+    /// Quorate intentionally differs; see docs/reference/known-differences*.md.
     pub differs: bool,
     /// The order of the output lines depends on IDs or is random.
     pub sorted: bool,

@@ -1,4 +1,4 @@
-//! The intended differences from etcd. Each has a row in docs/reference/known-differences.md.
+//! The intended differences from etcd. Each has a row in docs/reference/known-differences*.md.
 
 use serde_json::json;
 use testkit::pki::{self, Authority};

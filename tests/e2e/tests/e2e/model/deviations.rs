@@ -1,5 +1,5 @@
 //! Where etcd 3.7.3 and Quorate contradict etcd's documentation. Each deviation has a row in
-//! docs/reference/known-differences.md.
+//! docs/reference/known-differences*.md.
 
 use std::collections::BTreeSet;
 
