@@ -156,7 +156,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A database is mostly free space.
-          description: 'Only {{ $value | humanizePercentage }} of the database of {{ $labels.namespace }}/{{ $labels.pod }} is in use. `etcdctl defrag` releases the rest.'
+          description: 'Only {{ $value | humanizePercentage }} of the database of {{ $labels.namespace }}/{{ $labels.pod }} is in use. The member defragments by itself, but needs room for a copy on its volume, and waits up to eight hours if the file keeps growing back. If spec.options.autoDefrag is false, run `etcdctl defrag`.'
       - alert: QuorateAlarmRaised
         expr: max by (namespace, quorate_dev_cluster, alarm_type) (etcd_debugging_server_alarms{MEMBERS}) > 0
         for: 5m
