@@ -14,7 +14,14 @@
 //! to nothing. The unit tests of this crate compile the code without the feature, because the
 //! features of one crate apply to the tests of the whole workspace.
 //!
-//! `docs/internals/failpoints.md` lists the names.
+//! `docs/internals/failpoints.md` lists the names. etcd has 11 more, which only its `integration`
+//! tests use; these run etcd's server as a Go library, so they cannot run with Quorate. bbolt's own
+//! failpoints are not part of an etcd build.
+//!
+//! etcd's tests of snapshots drop the acknowledgements of a member, and wait until it is up to 150
+//! revisions behind. It falls behind after 256 unacknowledged messages, and catches up after five
+//! seconds, when its peers replace the connection. So these tests need about 90 writes per second,
+//! and those named `TestSnapDB…` about 60.
 #![forbid(unsafe_code)]
 
 #[cfg(any(test, feature = "failpoints"))]

@@ -1,4 +1,9 @@
 //! `quorate bench size`: what a large database, or many of something, costs etcd and Quorate.
+//!
+//! The command checks the goals of single runs. One more goal needs two runs: from 1.6 to 16 GB no
+//! time should grow more than elevenfold. That holds with memory for a quarter of the database.
+//! Without a limit, the hash and the learner miss it if only the smaller file stays in the page
+//! cache. `docs/reference/large-databases.md` has the figures.
 
 mod backup;
 mod large;

@@ -83,6 +83,9 @@ const PER_SECOND: &[Figure] = &[
 ];
 
 /// The nodes whose writes would cost all members together one second of CPU time per second.
+///
+/// It is derived, not searched for. A write costs less at a higher rate, so a result above the
+/// row's number of nodes is too low, and one below it too high.
 const CAPACITY: Figure =
     (NODES_PER_CORE, |sample| 1e6 / (sample.cpu_us * traffic::writes_per_node()));
 
