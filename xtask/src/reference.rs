@@ -24,7 +24,8 @@ use source::Source;
 
 const FOLDER: &str = "docs/reference";
 
-const HEADER: &str = "<!-- Written by `cargo xtask bless reference`, compared by `cargo xtask tidy`. Do not edit. -->";
+/// The first line of each generated page.
+pub(crate) const HEADER: &str = "<!-- Written by `cargo xtask bless reference`, compared by `cargo xtask tidy`. Do not edit. -->";
 
 /// `cargo xtask bless reference`
 pub(crate) fn write() -> Result<()> {

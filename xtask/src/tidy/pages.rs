@@ -1,38 +1,94 @@
 //! Checks the length of hand-written pages.
+//!
+//! The manual is measured in words, as `wc -w` counts them, because a line can hold a whole row of
+//! a table. Other pages, such as the decision records, are measured in lines.
 
 use super::files::Texts;
+use crate::reference;
 
-/// A page has one topic and about 300 lines at most. A longer one must be split or cut.
+/// A page of the manual has one topic. A longer one must be split or cut.
+const PAGE_WORDS_MAX: usize = 2_000;
+
+/// The manual must not grow with every feature: new text takes the place of less useful text.
+const MANUAL_WORDS_MAX: usize = 45_000;
+
+/// Any other page has about 300 lines at most.
 const PAGE_LINES_MAX: usize = 320;
 
-/// The folder of the generated pages, which may have any length.
-const GENERATED: &str = "docs/reference/";
+/// A test of the planner writes the listings of this page.
+const PLANNER_TRACES: &str = "docs/reference/planner-traces.md";
 
-/// Returns the pages that are too long.
+/// Returns the pages that are too long, and a problem if the whole manual is.
 pub(super) fn check(files: &Texts) -> Vec<String> {
-    files
-        .iter()
-        .filter(|(file, _)| file.ends_with(".md") && !file.starts_with(GENERATED))
-        .map(|(file, text)| (file, text.lines().count()))
-        .filter(|(_, lines)| *lines > PAGE_LINES_MAX)
-        .map(|(file, lines)| {
-            format!(
-                "{file} has {lines} lines, at most {PAGE_LINES_MAX} are allowed; split it by topic"
-            )
-        })
-        .collect()
+    let mut problems = Vec::new();
+    let mut manual_words = 0;
+    for (file, text) in files.iter().filter(|(file, text)| is_hand_written(file, text)) {
+        if file.starts_with("docs/") && !file.starts_with("docs/decisions/") {
+            let words = text.split_whitespace().count();
+            manual_words += words;
+            problems.extend(too_long(file, words, "words", PAGE_WORDS_MAX));
+        } else {
+            problems.extend(too_long(file, text.lines().count(), "lines", PAGE_LINES_MAX));
+        }
+    }
+    if manual_words > MANUAL_WORDS_MAX {
+        problems.push(format!(
+            "docs/ has {manual_words} hand-written words, at most {MANUAL_WORDS_MAX} are allowed; \
+             cut repetition, and move internals into doc comments"
+        ));
+    }
+    problems
+}
+
+fn is_hand_written(file: &str, text: &str) -> bool {
+    file.ends_with(".md") && file != PLANNER_TRACES && !text.starts_with(reference::HEADER)
+}
+
+fn too_long(file: &str, length: usize, unit: &str, max: usize) -> Option<String> {
+    (length > max).then(|| {
+        format!("{file} has {length} {unit}, at most {max} are allowed; split it by topic")
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn problems(file: &str, text: &str) -> String {
+        check(&[(file.to_owned(), text.to_owned())].into()).concat()
+    }
+
     #[test]
-    fn only_hand_written_pages_have_a_limit() {
-        let problems = |file: &str, lines| check(&[(file.to_owned(), "a\n".repeat(lines))].into());
-        assert_eq!(problems("docs/a.md", 320), [""; 0]);
-        assert!(problems("docs/a.md", 321)[0].starts_with("docs/a.md has 321 lines"));
-        assert_eq!(problems("docs/reference/a.md", 321), [""; 0]);
-        assert_eq!(problems("src/a.rs", 321), [""; 0]);
+    fn a_page_of_the_manual_is_limited_in_words() {
+        for file in ["docs/use/a.md", "docs/reference/a.md"] {
+            assert_eq!(problems(file, &"a\n".repeat(2_000)), "");
+            assert!(problems(file, &"| ".repeat(2_001)).contains("has 2001 words"));
+        }
+    }
+
+    #[test]
+    fn other_pages_are_limited_in_lines() {
+        for file in ["README.md", "docs/decisions/a.md"] {
+            assert_eq!(problems(file, &"a b c d e f g\n".repeat(320)), "");
+            assert!(problems(file, &"a\n".repeat(321)).contains("has 321 lines"));
+        }
+    }
+
+    #[test]
+    fn generated_pages_and_other_files_have_no_limit() {
+        let text = "a\n".repeat(50_000);
+        assert_eq!(problems("docs/reference/a.md", &format!("{}\n{text}", reference::HEADER)), "");
+        assert_eq!(problems(PLANNER_TRACES, &text), "");
+        assert_eq!(problems("docs/a.svg", &text), "");
+    }
+
+    #[test]
+    fn the_whole_manual_is_limited_in_words() {
+        let page = |number| (format!("docs/{number}.md"), "a ".repeat(1_000));
+        let mut files: Texts = (0..45).map(page).collect();
+        files.insert("docs/decisions/a.md".to_owned(), "a".to_owned());
+        assert_eq!(check(&files), [""; 0]);
+        files.insert("docs/a.md".to_owned(), "a".to_owned());
+        assert!(check(&files)[0].starts_with("docs/ has 45001 hand-written words"));
     }
 }
