@@ -6,6 +6,7 @@
 #   make test-changed
 #                 the quick tests that the uncommitted changes can affect; SINCE=HEAD~1 includes the last commit
 #   make check    format, lints and documentation; run it before a commit
+#   make docs     the manual as a site with search, at target/docs; needs mdBook, or micromamba to install it
 #   make qualify  everything that has not passed on this code, for hours; SUITES="fuzz bench" selects some
 #   make tools    real etcd and its tools, at target/tools
 #   make more     the long suites; SUITES="history walks" selects some, BUDGET_S=600 stops after that many seconds
@@ -38,7 +39,7 @@
 # Tests are built for the whole workspace in one call. A single package, or programs without tests, would need other
 # features of the same libraries, and cargo would compile these once more.
 
-.PHONY: help run test test-all test-changed check qualify kube-scenarios test-profiles tools more chaos-membership bench bench-size bench-operator bench-backup image-etcd release test-release need-rust need-go
+.PHONY: help run test test-all test-changed check docs qualify kube-scenarios test-profiles tools more chaos-membership bench bench-size bench-operator bench-backup image-etcd release test-release need-rust need-go
 .DEFAULT_GOAL := help
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
@@ -70,6 +71,9 @@ test-changed: need-rust
 
 check: need-rust
 	@cargo xtask check
+
+docs: need-rust
+	@cargo xtask docs
 
 qualify: need-rust need-go
 	@cargo xtask qualify $(SUITES)

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::{Result, build, qualify, reference, runner, rustdoc, steps, suites, tidy};
+use crate::{Result, build, qualify, reference, runner, rustdoc, site, steps, suites, tidy};
 
 /// With `--workspace`, this changes the features of no third-party crate, so none is checked again.
 const FAILPOINTS: &str = "--features=quorate/failpoints";
@@ -16,7 +16,8 @@ pub(crate) fn command() -> Result<()> {
     steps::step("clippy, failpoint tests", &mut clippy(&["--test=robustness", FAILPOINTS]))?;
     steps::step("doc", &mut rustdoc::command()?)?;
     println!("== tidy");
-    tidy::command()
+    tidy::command()?;
+    site::check()
 }
 
 fn clippy(arguments: &[&str]) -> Command {

@@ -7,7 +7,8 @@
 //! ```text
 //! ci    → tools next to one build of all tests → suites (suites.rs) → summary
 //! changed → the packages that the changed files affect (changed.rs) → their quick suites
-//! check → fmt, clippy (also with failpoints), doc, tidy
+//! check → fmt, clippy (also with failpoints), doc, tidy, the site
+//! docs  → the manual as a site with search (site.rs), in target/docs
 //! tidy  → the checks in tidy/: dependencies, circles of modules, licences, docs, links, linters
 //! more  → the long suites (more.rs), first those that have waited longest
 //! qualify → every suite that has not passed on this code (qualify.rs) → tests/qualified.md
@@ -38,6 +39,7 @@ mod release;
 mod releases;
 mod runner;
 mod rustdoc;
+mod site;
 mod speed;
 mod steps;
 mod suites;
@@ -80,6 +82,7 @@ fn run(arguments: &[String]) -> Result<()> {
         "more" => more::command(rest),
         "bench-operator" => bench_operator::command(rest),
         "tidy" => tidy::command(),
+        "docs" => site::command(),
         "crds" => check::crds(),
         "bless" => check::bless(rest),
         "help" | "--help" | "-h" => {
@@ -87,7 +90,7 @@ fn run(arguments: &[String]) -> Result<()> {
             Ok(())
         }
         other => Err(format!(
-            "unknown command {other:?}, expected one of tools, images, release, check, ci, changed, more, qualify, bench-operator, tidy, crds, bless, help"
+            "unknown command {other:?}, expected one of tools, images, release, check, ci, changed, more, qualify, bench-operator, tidy, docs, crds, bless, help"
         )),
     }
 }
@@ -104,7 +107,7 @@ cargo xtask COMMAND
                   QUORATE_VERSION sets the version and the tag; --twice builds again in a clone and compares
   release [ARCH..] write archives, .deb and .rpm for amd64 and arm64 to target/dist (= make release);
                   --quick builds without optimisation
-  check           cargo fmt --check, clippy (also with failpoints) and cargo doc without warnings, tidy
+  check           cargo fmt --check, clippy (also with failpoints) and cargo doc without warnings, tidy, docs
   ci [SUITE..]    build the tools and the tests, then run all suites (= make test-all) or the named ones;
                   --core selects those that need only Rust and etcd (= make test), --large the others
   changed [COMMIT] run the quick tests that the changes since HEAD or COMMIT can affect (= make test-changed)
@@ -113,8 +116,9 @@ cargo xtask COMMAND
   bench-operator  measure the operator with release programs; fails if a target is missed (= make bench-operator);
                   --json, --quick, --only PART, --rounds N, --clusters N, --rest SECONDS
   tidy            check dependencies between crates, circles of modules, licences, doc comments, links, lengths
-                  of pages and file sizes; run gofmt, go vet, shellcheck and ruff on the files that
-                  xtask/linters-exempt.txt does not list
+                  of pages, the index of the manual and file sizes; run gofmt, go vet, shellcheck and ruff on
+                  the files that xtask/linters-exempt.txt does not list
+  docs            build the manual as a site with search in target/docs, and check its links (= make docs)
   crds            generate crds/ and the charts' CRDs, values schema and RBAC rules from the operator's types
   bless [CRATE..] record the expected output of tests again, for all crates or the named ones; review the diff;
                   `bless reference` writes only the pages that docs/reference has from the code, without a build

@@ -9,7 +9,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::{Result, git, paths};
+use crate::{Result, git, paths, releases};
 
 pub(crate) const FILE: &str = "tests/qualified.md";
 
@@ -20,9 +20,11 @@ const ONLY_TEXT: &[&str] = &[
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
+    "docs/README.md",
     "docs/decisions/",
     "tests/README.md",
     "tests/requirements.md",
+    "xtask/site/",
 ];
 
 const INTRODUCTION: &str = "\
@@ -130,7 +132,7 @@ pub(crate) fn changed_code(commit: &str) -> Result<Vec<String>> {
 }
 
 fn is_code(file: &str) -> bool {
-    !ONLY_TEXT.iter().any(|text| file.starts_with(text))
+    !ONLY_TEXT.iter().chain(releases::NAMED_PAGES).any(|text| file.starts_with(text))
 }
 
 pub(crate) fn path() -> PathBuf {
@@ -191,6 +193,14 @@ mod tests {
         for file in [FILE, "CHANGELOG.md", "docs/decisions/0001-one-set-of-formats.md"] {
             assert!(!is_code(file), "{file}");
         }
+    }
+
+    #[test]
+    fn the_index_the_pointers_and_the_settings_of_the_site_are_not_code() {
+        for file in ["docs/README.md", "docs/standalone.md", "xtask/site/book.toml"] {
+            assert!(!is_code(file), "{file}");
+        }
+        assert!(is_code("docs/machines/standalone.md"));
     }
 
     #[test]

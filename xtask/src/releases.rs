@@ -13,6 +13,21 @@ use crate::{Result, git, install, paths, steps};
 /// The names of the releases as toolsets, oldest first.
 pub(crate) const NAMES: [&str; 3] = ["release-5da4480", "release-6400519", "release-b1b9fe91"];
 
+/// The former paths of pages that released messages, help texts, charts and packages name. Each
+/// keeps a pointer to the page.
+pub(crate) const NAMED_PAGES: &[&str] = &[
+    "docs/explain.md",
+    "docs/gitops.md",
+    "docs/install.md",
+    "docs/migrate-check.md",
+    "docs/migrate-with-the-operator.md",
+    "docs/monitoring.md",
+    "docs/operations.md",
+    "docs/standalone.md",
+    "docs/tls.md",
+    "docs/users.md",
+];
+
 /// The first release lacks the last one.
 const PROGRAMS: [&str; 3] = ["quorate", "quorate-operator", "quorate-backup"];
 

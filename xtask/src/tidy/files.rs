@@ -9,10 +9,10 @@ use crate::{Result, git, paths};
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The contents of files by their paths from the root. A file that is not text is empty.
-pub(super) type Texts = BTreeMap<String, String>;
+pub(crate) type Texts = BTreeMap<String, String>;
 
 /// All files of the work tree that git does not ignore.
-pub(super) fn all() -> Result<Texts> {
+pub(crate) fn all() -> Result<Texts> {
     matching(".")
 }
 

@@ -11,6 +11,8 @@ use super::markdown;
 const WITHOUT_MENTIONS: &[&str] = &[
     "tests/released/",
     "xtask/src/reference/",
+    "xtask/src/site/",
+    "xtask/src/tidy/index.rs",
     "xtask/src/tidy/links.rs",
     "xtask/src/tidy/markdown.rs",
     "xtask/src/tidy/pages.rs",
@@ -101,7 +103,7 @@ fn mention_problem(files: &Texts, from: &str, target: &str) -> Option<&'static s
 }
 
 /// The path and the anchor.
-fn split(target: &str) -> (&str, Option<&str>) {
+pub(crate) fn split(target: &str) -> (&str, Option<&str>) {
     match target.split_once('#') {
         Some((path, anchor)) => (path, Some(anchor)),
         None => (target, None),
@@ -109,7 +111,7 @@ fn split(target: &str) -> (&str, Option<&str>) {
 }
 
 /// The path from the root for a path in the file `from`; `None` if it is outside of the repository.
-fn resolve(from: &str, path: &str) -> Option<String> {
+pub(crate) fn resolve(from: &str, path: &str) -> Option<String> {
     if path.is_empty() {
         return Some(from.to_owned());
     }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 /// The targets of links and images, with their line numbers.
-pub(super) fn links(page: &str) -> Vec<(usize, String)> {
+pub(crate) fn links(page: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     for (number, line) in prose(page) {
         let line = without_code_spans(line);
@@ -69,7 +69,8 @@ pub(crate) fn anchor(title: &str) -> String {
         .replace(|c: char| !c.is_alphanumeric() && c != '-' && c != '_', "")
 }
 
-fn attributes<'a>(line: &'a str, start: &'a str) -> impl Iterator<Item = &'a str> {
+/// The values of an HTML attribute; `start` is its name with the opening quote.
+pub(crate) fn attributes<'a>(line: &'a str, start: &'a str) -> impl Iterator<Item = &'a str> {
     let values = line.split(start).skip(1);
     values.filter_map(|rest| Some(rest.split_once('"')?.0))
 }
