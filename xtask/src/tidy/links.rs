@@ -96,9 +96,12 @@ fn link_problem(files: &Texts, from: &str, target: &str) -> Option<&'static str>
 }
 
 /// A mention may be relative to its file or to the root. Code also joins paths to the folder of its
-/// crate, so leading `../` do not count.
+/// crate, so leading `../` do not count. Tests pass paths relative to `docs/` to their helpers.
 fn mention_problem(files: &Texts, from: &str, target: &str) -> Option<&'static str> {
     link_problem(files, from, target)?;
+    if from.starts_with("tests/") {
+        link_problem(files, "docs/", target)?;
+    }
     link_problem(files, "", target.trim_start_matches(['.', '/']))
 }
 
@@ -151,6 +154,13 @@ mod tests {
                 "docs/b.md:3: ../../a.md: the link leaves the repository",
             ]
         );
+    }
+
+    #[test]
+    fn only_tests_may_mention_a_page_relative_to_the_manual() {
+        assert_eq!(problems("tests/a.rs", "read(\"./a.md\")"), [""; 0]);
+        assert_eq!(problems("tests/a.rs", "read(\"./c.md\")").len(), 1);
+        assert_eq!(problems("src/a.rs", "read(\"./a.md\")").len(), 1);
     }
 
     #[test]
