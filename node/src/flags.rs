@@ -37,6 +37,8 @@ pub(crate) struct Flag {
     pub kind: Kind,
     pub default: &'static str,
     pub help: &'static str,
+    /// The heading in the help and in the reference.
+    pub section: &'static str,
 }
 
 impl Flag {
@@ -51,27 +53,33 @@ impl Flag {
 }
 
 macro_rules! flags {
-    ($($name:literal $kind:expr, $default:literal, $help:literal;)*) => {
-        &[$(Flag { name: $name, kind: $kind, default: $default, help: $help }),*]
+    ($([$section:literal] $($name:literal $kind:expr, $default:literal, $help:literal;)*)*) => {
+        &[$($(
+            Flag { name: $name, kind: $kind, default: $default, help: $help, section: $section },
+        )*)*]
     };
 }
 
 use Kind::{Bool, Duration, Gate, Ignored, Int, Removed, Renamed, Text, Unsigned, Urls};
 
-/// Every flag of etcd 3.7.3, in etcd's order of help, and those that only 3.5 and 3.6 have.
+/// Every flag of etcd 3.7.3, in the sections of its help, and those that only 3.5 and 3.6 have.
+/// A flag that only Quorate has must also be in [`migration::QUORATE_FLAGS`].
 pub(crate) const FLAGS: &[Flag] = flags! {
+    ["General"]
+    "config-file" Text, "", "Path to the server configuration file; other flags and variables are then ignored, except those that only Quorate has.";
+    "version" Bool, "false", "Print the version and exit.";
+
+    ["Member"]
     "name" Text, "default", "Human-readable name for this member.";
     "data-dir" Text, "", "Path to the data directory (default ${name}.etcd).";
     "wal-dir" Text, "", "Path to the dedicated wal directory.";
     "snapshot-count" Unsigned, "10000", "Number of committed transactions to trigger a snapshot to disk.";
-    "snapshot-catchup-entries" Unsigned, "5000", "Number of entries for a slow follower to catch up after compacting the raft log (0 is the default).";
     "heartbeat-interval" Unsigned, "100", "Time (in milliseconds) of a heartbeat interval.";
     "election-timeout" Unsigned, "1000", "Time (in milliseconds) for an election to timeout.";
     "initial-election-tick-advance" Bool, "true", "Whether to fast-forward initial election ticks on boot for faster election.";
     "listen-peer-urls" Urls, "http://localhost:2380", "List of URLs to listen on for peer traffic.";
     "listen-client-urls" Urls, "http://localhost:2379", "List of URLs to listen on for client traffic.";
     "listen-client-http-urls" Urls, "", "List of URLs to listen on for http-only client traffic; the URLs of --listen-client-urls then serve only gRPC.";
-    "listen-metrics-urls" Urls, "", "List of URLs to listen on for the /metrics and /health endpoints.";
     "max-snapshots" Unsigned, "5", "Maximum number of snapshot files to retain (0 is unlimited).";
     "max-wals" Unsigned, "5", "Maximum number of wal files to retain (0 is unlimited).";
     "quota-backend-bytes" Int, "0", "Raise alarms when backend size exceeds the given quota (0 defaults to 2 GiB, <0 turns it off).";
@@ -90,6 +98,11 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "raft-read-timeout" Duration, "5s", "Read timeout set on each rafthttp connection.";
     "raft-write-timeout" Duration, "5s", "Write timeout set on each rafthttp connection.";
     "memory-mlock" Bool, "false", "Lock the database in memory, so that reads never wait for the disk.";
+    "feature-gates" Text, "", "A set of key=value pairs that describe server level feature gates.";
+    "auto-defrag" Bool, "true", "Defragment the database while serving when much of it is free or it nears its quota. The quota then limits the part in use, not the file.";
+    "index-cache-min-bytes" Int, "67108864", "From this size of the database on, keep a cache of the key index in the data directory, with which a start does not read all values (<0 turns it off).";
+
+    ["Clustering"]
     "initial-advertise-peer-urls" Urls, "http://localhost:2380", "List of this member's peer URLs to advertise to the rest of the cluster.";
     "initial-cluster" Text, "", "Initial cluster configuration for bootstrapping (default name=peer URLs).";
     "initial-cluster-state" Text, "new", "Initial cluster state ('new' when bootstrapping a new cluster or 'existing' when adding new members to an existing cluster).";
@@ -116,6 +129,10 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "discovery-cacert" Text, "", "V3 discovery: verify certificates of TLS-enabled secure servers using this CA bundle.";
     "discovery-user" Text, "", "V3 discovery: username[:password] for authentication.";
     "discovery-password" Text, "", "V3 discovery: password for authentication.";
+    "quorate-membership-rule" Text, "strict", "Which membership changes --strict-reconfig-check rejects: 'strict' (those that etcd rejects, and those that would make a further crash fatal while a voter is unhealthy) or 'etcd' (only those that etcd rejects).";
+    "hold-cluster-version" Text, "", "Keep the cluster version and the storage version from rising above this one (3.5, 3.6 or 3.7), so that etcd of that version can still start on the data and join. It holds while any member has the flag, and never lowers a version.";
+
+    ["Security"]
     "cert-file" Text, "", "Path to the client server TLS cert file.";
     "key-file" Text, "", "Path to the client server TLS key file.";
     "client-cert-file" Text, "", "Path to an explicit peer client TLS cert file.";
@@ -135,29 +152,43 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "peer-auto-tls" Bool, "false", "Peer TLS using self-generated certificates.";
     "peer-cert-allowed-cn" Text, "", "Comma-separated list of allowed CNs for inter-peer TLS authentication.";
     "peer-cert-allowed-hostname" Text, "", "Allowed TLS hostname for inter peer authentication.";
-    "peer-skip-client-san-verification" Bool, "false", "Skip verification of SAN field in client certificate for peer connections.";
     "self-signed-cert-validity" Unsigned, "1", "The validity period of the client and peer certificates in years.";
     "cipher-suites" Text, "", "Comma-separated list of supported TLS cipher suites between client/server and peers.";
     "tls-min-version" Text, "TLS1.2", "Minimum TLS version supported: TLS1.2 or TLS1.3.";
     "tls-max-version" Text, "", "Maximum TLS version supported: TLS1.2 or TLS1.3.";
     "cors" Text, "*", "Whitelist of origins for CORS, or cross-origin resource sharing. Web pages can use the JSON gateway only if this flag is given and has their origin or *.";
     "host-whitelist" Text, "*", "Acceptable hostnames from HTTP client requests, if server is not secure.";
+
+    ["Auth"]
     "auth-token" Text, "simple", "Specify a v3 authentication token type and its options.";
     "bcrypt-cost" Unsigned, "10", "The cost / strength of the bcrypt algorithm for hashing auth passwords.";
     "auth-token-ttl" Unsigned, "300", "Time (in seconds) of the auth-token-ttl.";
+
+    ["Profiling and monitoring"]
+    "listen-metrics-urls" Urls, "", "List of URLs to listen on for the /metrics and /health endpoints.";
     "enable-pprof" Bool, "false", "Serve CPU profiles at /debug/pprof/profile of the client URLs.";
     "metrics" Text, "basic", "Set level of detail for exported metrics, 'extensive' to include server side grpc histogram metrics.";
+    "usage" Bool, "true", "Count requests by prefix and client, and report them and the space by prefix to `quorate top` and the console.";
+
+    ["Logging"]
     "logger" Text, "zap", "Logger type; the only value is zap.";
     "log-outputs" Text, "default", "'systemd/journal', or a list of 'stdout', 'stderr' and files.";
     "log-level" Text, "info", "Log level: debug, info, warn, error, panic, or fatal.";
     "log-format" Text, "json", "Log format: json or console.";
     "enable-log-rotation" Bool, "false", "Enable log rotation of a single log-outputs file target.";
     "log-rotation-config-json" Text, "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}", "Log rotation: the size of a file in MiB, the age in days and the number of backups to keep (0 is unlimited), local time in their names, and gzip.";
+    "warning-unary-request-duration" Duration, "300ms", "Set time duration after which a warning is logged if a unary request takes more than this duration.";
+
+    ["Distributed tracing"]
     "enable-distributed-tracing" Bool, "false", "Send spans of calls to an OpenTelemetry collector.";
     "distributed-tracing-address" Text, "localhost:4317", "Distributed tracing collector address.";
     "distributed-tracing-service-name" Text, "etcd", "Distributed tracing service name.";
     "distributed-tracing-instance-id" Text, "", "Distributed tracing instance ID.";
     "distributed-tracing-sampling-rate" Int, "0", "Number of samples to collect per million spans.";
+
+    ["Features"]
+    "snapshot-catchup-entries" Unsigned, "5000", "Number of entries for a slow follower to catch up after compacting the raft log (0 is the default).";
+    "peer-skip-client-san-verification" Bool, "false", "Skip verification of SAN field in client certificate for peer connections.";
     "corrupt-check-time" Duration, "0s", "Duration of time between cluster corruption check passes.";
     "compact-hash-check-time" Duration, "1m0s", "Duration of time between leader checks followers compaction hashes.";
     "compaction-batch-limit" Int, "0", "Sets the maximum revisions deleted in each compaction batch (0 defaults to 1000).";
@@ -165,19 +196,14 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "downgrade-check-time" Duration, "5s", "Duration of time between two downgrade status checks.";
     "watch-progress-notify-interval" Duration, "10m0s", "Duration of periodical watch progress notification (0 is the default).";
     "warning-apply-duration" Duration, "100ms", "Warning is generated if requests take more than this duration.";
-    "warning-unary-request-duration" Duration, "300ms", "Set time duration after which a warning is logged if a unary request takes more than this duration.";
     "max-learners" Int, "1", "Set the max number of learner members allowed in the cluster membership.";
     "bootstrap-defrag-threshold-megabytes" Unsigned, "0", "Enable the defrag during server bootstrap on condition that it will free at least the provided threshold of disk space.";
-    "feature-gates" Text, "", "A set of key=value pairs that describe server level feature gates.";
+
+    ["Unsafe features"]
     "unsafe-no-fsync" Bool, "false", "Disables fsync, unsafe, will cause data loss.";
     "force-new-cluster" Bool, "false", "Make this member the only one of its cluster: all other members are removed, and entries that are not known to be committed are dropped. Unsafe; `quorate util recover` first shows what would be lost.";
-    "quorate-membership-rule" Text, "strict", "Which membership changes --strict-reconfig-check rejects: 'strict' (those that etcd rejects, and those that would make a further crash fatal while a voter is unhealthy) or 'etcd' (only those that etcd rejects).";
-    "hold-cluster-version" Text, "", "Keep the cluster version and the storage version from rising above this one (3.5, 3.6 or 3.7), so that etcd of that version can still start on the data and join. It holds while any member has the flag, and never lowers a version.";
-    "auto-defrag" Bool, "true", "Defragment the database while serving when much of it is free or it nears its quota. The quota then limits the part in use, not the file.";
-    "index-cache-min-bytes" Int, "67108864", "From this size of the database on, keep a cache of the key index in the data directory, with which a start does not read all values (<0 turns it off).";
-    "usage" Bool, "true", "Count requests by prefix and client, and report them and the space by prefix to `quorate top` and the console.";
-    "config-file" Text, "", "Path to the server configuration file; other flags and variables are then ignored, except those that only Quorate has.";
-    "version" Bool, "false", "Print the version and exit.";
+
+    ["Flags of etcd 3.5 and 3.6"]
     "experimental-bootstrap-defrag-threshold-megabytes" Renamed, "", "";
     "experimental-compact-hash-check-time" Renamed, "", "";
     "experimental-compaction-batch-limit" Renamed, "", "";
@@ -229,8 +255,13 @@ pub(crate) const FLAGS: &[Flag] = flags! {
 };
 
 /// The common names that may use the client port. As in etcd, only a file can set them.
-pub(crate) const CLIENT_NAMES: Flag =
-    Flag { name: "client-transport-security.allowed-cn", kind: Text, default: "", help: "" };
+pub(crate) const CLIENT_NAMES: Flag = Flag {
+    name: "client-transport-security.allowed-cn",
+    kind: Text,
+    default: "",
+    help: "",
+    section: "",
+};
 
 /// Every feature gate of etcd 3.7.3.
 pub(crate) const FEATURE_GATES: &[&str] = &[
@@ -267,7 +298,7 @@ pub(crate) struct Given {
 /// An invalid command line or environment. The texts contain the flag, its value and what to do.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("flag provided but not defined: -{0}; `quorate --help` lists the flags")]
+    #[error("flag provided but not defined: -{0}; `quorate help flags` lists the flags")]
     Unknown(String),
     #[error("flag needs an argument: -{0}")]
     NoValue(String),
@@ -293,7 +324,9 @@ pub(crate) enum Error {
     },
     #[error("environment variable {variable}: {error}")]
     Variable { variable: String, error: Box<Error> },
-    #[error("{0:?} is not a valid flag; flags begin with - or --")]
+    #[error(
+        "{0:?} is not a valid flag; flags begin with - or --, and `quorate help` lists the commands"
+    )]
     Stray(String),
     /// `-h`, `--help`
     #[error("help requested")]
@@ -589,33 +622,6 @@ pub(crate) fn parse_duration(text: &str) -> Option<std::time::Duration> {
     }
     let fits = nanos <= i64::MAX as u64 + u64::from(is_negative);
     fits.then(|| std::time::Duration::from_nanos(if is_negative { 0 } else { nanos }))
-}
-
-/// The text of `--help`.
-pub(crate) fn help() -> String {
-    let mut text = String::from(
-        "Usage:\n\n  quorate [flags]\n    Start a member, as etcd does.\n\n  quorate local|bench|util|explain|migrate --help\n    Run a local cluster, measure the performance, inspect and repair data directories,\n    diagnose a cluster, or check whether an etcd cluster can move to Quorate.\n\n  quorate top|console --help\n    Show what fills and loads a store, in the terminal or on a web page.\n\n  quorate --version\n    Show the version.\n\nFlags (also accepted as environment variables ETCD_<FLAG>):\n",
-    );
-    for flag in FLAGS.iter().filter(|f| !matches!(f.kind, Ignored | Removed(_) | Renamed | Gate(_)))
-    {
-        let line = if flag.default.is_empty() {
-            format!("  --{}\n        {}\n", flag.name, flag.help)
-        } else {
-            format!("  --{} '{}'\n        {}\n", flag.name, flag.default, flag.help)
-        };
-        text.push_str(&line);
-    }
-    text.push_str("\nFlags of etcd 3.5 and 3.6:\n");
-    for flag in FLAGS {
-        let meaning = match flag.kind {
-            Renamed => format!("the same as --{}", flag.successor().name),
-            Gate(gate) => format!("the feature gate {gate}"),
-            Removed(what) => format!("no effect: etcd has removed {what}"),
-            _ => continue,
-        };
-        text.push_str(&format!("  --{} ({meaning})\n", flag.name));
-    }
-    text
 }
 
 #[cfg(test)]

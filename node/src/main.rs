@@ -6,6 +6,7 @@ mod discover;
 mod exit;
 mod file;
 mod flags;
+mod help;
 mod journal;
 mod log;
 mod mirror_member;
@@ -37,7 +38,21 @@ fn main() -> ExitCode {
         Ok(arguments) => arguments,
         Err(argument) => return usage(&format!("the argument {argument:?} is not valid UTF-8")),
     };
+    dispatch(&arguments)
+}
+
+fn dispatch(arguments: &[String]) -> ExitCode {
     match arguments.first().map(String::as_str) {
+        Some("help") => match help::topic(&arguments[1..]) {
+            Ok(help::Topic::Text(text)) => out(&text),
+            Ok(help::Topic::Command(arguments)) => dispatch(&arguments),
+            Err(error) => usage(&error.to_string()),
+        },
+        Some("completion") => match help::completion::script(&arguments[1..]) {
+            Ok(script) => out(&script),
+            Err(error) => command(Err(error), 2),
+        },
+        Some("manual") => command(help::manual::write(&arguments[1..]), 2),
         Some("local") => command(local::main(&arguments[1..]), 2),
         Some("bench") => command(bench::main(&arguments[1..]), 2),
         Some("explain") => command(explain::main(&arguments[1..]), 2),
@@ -52,7 +67,7 @@ fn main() -> ExitCode {
         Some(name @ ("grpc-proxy" | "gateway")) => usage(&format!(
             "the command {name} is not part of Quorate; run `etcd {name} start` with etcd's own program, which works in front of Quorate members"
         )),
-        _ => member(&arguments),
+        _ => member(arguments),
     }
 }
 
@@ -68,8 +83,7 @@ fn command(result: anyhow::Result<()>, usage_code: u8) -> ExitCode {
     let text = usage.render();
     match usage.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            out(&text.to_string());
-            ExitCode::SUCCESS
+            out(&help::wrap::page(&text.to_string()))
         }
         _ => {
             log::to_stderr(text.to_string().trim_end());
@@ -82,17 +96,15 @@ fn member(arguments: &[String]) -> ExitCode {
     let given = match flags::Given::from_arguments(arguments) {
         Ok(given) => given,
         Err(flags::Error::Help) => {
-            out(&flags::help());
-            return ExitCode::SUCCESS;
+            return out(&help::of_program(&std::env::args_os().next().unwrap_or_default()));
         }
         Err(error) => return usage(&error.to_string()),
     };
     if given.bool("version") {
-        out(&format!(
+        return out(&format!(
             "etcd Version: {ANNOUNCED_VERSION}\nQuorate Version: {QUORATE_VERSION}\nGit SHA: {}\n",
             COMMIT.unwrap_or("unknown")
         ));
-        return ExitCode::SUCCESS;
     }
     let mut warnings = Vec::new();
     let (mut config, shown_settings) = match read(given, &mut warnings) {
@@ -189,7 +201,13 @@ fn usage(text: &str) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// Writes the output of `--help` and `--version`. Its reader may have ended, as `head` does.
-fn out(text: &str) {
-    let _ = std::io::stdout().write_all(text.as_bytes());
+/// Writes the whole output of a command. Its reader may have ended, as `head` does.
+fn out(text: &str) -> ExitCode {
+    match std::io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
+            log::to_stderr(&format!("quorate: cannot write to standard output: {error}"));
+            ExitCode::FAILURE
+        }
+        _ => ExitCode::SUCCESS,
+    }
 }

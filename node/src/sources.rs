@@ -100,10 +100,10 @@ mod tests {
         assert!(!combined.bool("auto-defrag") && combined.bool("usage"));
         assert_eq!(combined.text("initial-cluster-state"), "new");
         let starts = [
+            "--auto-defrag=false applies",
             "--initial-cluster-state is ignored",
             "--discovery-password is ignored",
             "--hold-cluster-version=3.5 applies",
-            "--auto-defrag=false applies",
             "--usage is ignored",
         ];
         assert_eq!(warnings.len(), starts.len(), "{warnings:?}");

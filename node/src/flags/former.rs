@@ -17,7 +17,7 @@ impl Flag {
     }
 
     /// The flag that has replaced one of the kind [`Kind::Renamed`].
-    pub(super) fn successor(&self) -> &'static Flag {
+    pub(crate) fn successor(&self) -> &'static Flag {
         let name = self.name.strip_prefix("experimental-");
         name.and_then(find).expect("a flag of the table")
     }

@@ -14,13 +14,15 @@ This page lists the settings of the [member](#member) and of the [operator](#ope
 
 ## Member
 
-These are the flags of `quorate`: all flags of etcd 3.7, `--hold-cluster-version`, and those that begin with `--quorate-`.
+These are the flags of `quorate`: all flags of etcd 3.7 in the sections of its help, and those marked \"Quorate only\".
+`quorate help flags` prints them.
 [How settings are read](../machines/settings.md) describes their precedence, special values and the configuration file.
 With the operator, use the [fields of the cluster](../kubernetes/cluster-spec.md) instead.
 
 | support | meaning |
 |---|---|
 | works | the flag takes effect |
+| Quorate only | the flag takes effect; etcd does not have it |
 | ignored | the flag is accepted and has no effect |
 | ignored with a warning | the same; the member logs a warning at the start |
 
@@ -122,6 +124,14 @@ struct Flag {
     help: String,
 }
 
+/// A row of the member's table.
+struct Row<'a> {
+    section: String,
+    flag: Flag,
+    /// The expression of its kind, such as `Gate("CompactHashCheck")`.
+    kind: &'a str,
+}
+
 pub(super) fn page(source: &Source, interface: &Interface) -> Result<String> {
     // `ETCD_CONFIG_FILE` has the row of its flag.
     interface.expect_covered("variable ", |name| {
@@ -146,51 +156,63 @@ pub(super) fn page(source: &Source, interface: &Interface) -> Result<String> {
 
 /// The default of a flag of the member.
 pub(super) fn member_default(source: &Source, name: &str) -> Result<String> {
-    let mut flags = member_flags(source)?.into_iter();
-    let found = flags.find(|(flag, _)| flag.name == name);
-    let (flag, _) = found.ok_or_else(|| format!("the member has no flag --{name}"))?;
-    Ok(flag.default)
+    let found = member_rows(source)?.into_iter().find(|row| row.flag.name == name);
+    let row = found.ok_or_else(|| format!("the member has no flag --{name}"))?;
+    Ok(row.flag.default)
 }
 
 fn member(source: &Source, interface: &Interface) -> Result<String> {
-    let flags = member_flags(source)?;
-    let names = flags.iter().map(|(flag, _)| flag);
-    expect_flags(interface, "quorate", names)?;
-    let mut rows = Vec::new();
+    let rows = member_rows(source)?;
+    expect_flags(interface, "quorate", rows.iter().map(|row| &row.flag))?;
+    let own = literals(source.after("migration", "const QUORATE_FLAGS: &[&str] = &[")?);
+    let mut present = Vec::new();
     let mut former = Vec::new();
     let mut obsolete = Vec::new();
-    for (flag, kind) in &flags {
-        let name = code(&format!("--{}", flag.name));
-        if let Some(meaning) = former_meaning(&flag.name, kind) {
+    for row in &rows {
+        let name = code(&format!("--{}", row.flag.name));
+        if let Some(meaning) = former_meaning(&row.flag.name, row.kind) {
             former.push([name, meaning]);
-            continue;
-        }
-        if *kind == "Ignored" && flag.help.is_empty() {
+        } else if row.kind == "Ignored" && row.flag.help.is_empty() {
             obsolete.push(name);
-            continue;
+        } else {
+            present.push(row);
         }
-        let support = support(kind, &flag.help)?;
-        // `ETCD_VERSION` is ignored.
-        let has_variable = flag.name != "version";
-        let variable = has_variable.then(|| variable("ETCD", &flag.name));
-        let meaning = prose(&flag.help);
-        if meaning.is_empty() {
-            return Err(format!("the flag {name} has no help text"));
-        }
-        rows.push([
-            name,
-            code(&variable.unwrap_or_default()),
-            code(&flag.default),
-            support.to_owned(),
-            meaning,
-        ]);
+    }
+    let mut text = String::new();
+    for section in present.chunk_by(|a, b| a.section == b.section) {
+        let cells = section.iter().map(|row| member_cells(row, &own));
+        let cells = cells.collect::<Result<Vec<_>>>()?;
+        text += &format!("### {}\n\n", section[0].section);
+        text += &table(["flag", "variable", "type", "default", "support", "meaning"], &cells);
     }
     Ok(format!(
-        "{}{FORMER_INTRODUCTION}{}These obsolete flags are ignored with a warning: {}.\n\n",
-        table(["flag", "variable", "default", "support", "meaning"], &rows),
+        "{text}{FORMER_INTRODUCTION}{}These obsolete flags are ignored with a warning: {}.\n\n",
         table(["flag", "meaning"], &former),
         obsolete.join(", ")
     ))
+}
+
+/// `own` has the names of the flags that only Quorate has.
+fn member_cells(row: &Row<'_>, own: &[String]) -> Result<[String; 6]> {
+    let flag = &row.flag;
+    let name = code(&format!("--{}", flag.name));
+    let meaning = prose(&flag.help);
+    if meaning.is_empty() {
+        return Err(format!("the flag {name} has no help text"));
+    }
+    // `ETCD_VERSION` is ignored.
+    let has_variable = flag.name != "version";
+    let variable = has_variable.then(|| variable("ETCD", &flag.name));
+    let support =
+        if own.contains(&flag.name) { "Quorate only" } else { support(row.kind, &flag.help) };
+    Ok([
+        name,
+        code(&variable.unwrap_or_default()),
+        type_name(row.kind)?.to_owned(),
+        code(&flag.default),
+        support.to_owned(),
+        meaning,
+    ])
 }
 
 /// The meaning of a flag that only etcd 3.5 or 3.6 has; `None` for other flags.
@@ -207,14 +229,21 @@ fn former_meaning(name: &str, kind: &str) -> Option<String> {
     }
 }
 
-/// The rows of the member's table, each with the expression of its kind.
-fn member_flags(source: &Source) -> Result<Vec<(Flag, &str)>> {
+/// Parses the member's table, in which a line `["Title"]` begins a section.
+fn member_rows(source: &Source) -> Result<Vec<Row<'_>>> {
     let lines = source.after("node", "= flags! {\n")?.lines().map(str::trim);
-    lines
-        .take_while(|line| *line != "};")
-        .filter(|line| !line.is_empty() && !line.starts_with("//"))
-        .map(|line| member_flag(line).ok_or_else(|| format!("cannot parse the flag `{line}`")))
-        .collect()
+    let mut rows = Vec::new();
+    let mut section = String::new();
+    for line in lines.take_while(|line| *line != "};") {
+        if let Some((title, _)) = line.strip_prefix('[').and_then(literal) {
+            section = title;
+        } else if !line.is_empty() && !line.starts_with("//") {
+            let (flag, kind) =
+                member_flag(line).ok_or_else(|| format!("cannot parse the flag `{line}`"))?;
+            rows.push(Row { section: section.clone(), flag, kind });
+        }
+    }
+    Ok(rows)
 }
 
 /// Parses `"name" Kind, "default", "Help.";`.
@@ -226,13 +255,23 @@ fn member_flag(line: &str) -> Option<(Flag, &str)> {
 }
 
 /// Returns the word for the column "support".
-fn support(kind: &str, help: &str) -> Result<&'static str> {
-    Ok(match kind {
+fn support(kind: &str, help: &str) -> &'static str {
+    match kind {
         "Ignored" => IGNORED,
-        "Bool" | "Text" | "Urls" | "Int" | "Unsigned" | "Duration" => {
-            let is_ignored = help.starts_with("No effect");
-            if is_ignored { "ignored" } else { "works" }
-        }
+        _ if help.starts_with("No effect") => "ignored",
+        _ => "works",
+    }
+}
+
+/// Returns the word for the column "type", which `quorate help flags` uses too.
+fn type_name(kind: &str) -> Result<&'static str> {
+    Ok(match kind {
+        "Bool" => "boolean",
+        "Text" | "Ignored" => "string",
+        "Urls" => "URLs",
+        "Int" => "integer",
+        "Unsigned" => "unsigned",
+        "Duration" => "duration",
         _ => return Err(format!("the kind of flag `{kind}` is unknown")),
     })
 }
@@ -344,9 +383,10 @@ mod tests {
 
     #[test]
     fn an_unknown_kind_is_an_error() {
-        assert_eq!(support("Bool", "A.").unwrap(), "works");
-        assert_eq!(support("Bool", "No effect.").unwrap(), "ignored");
-        assert!(support("Float", "A.").is_err());
+        assert_eq!(support("Bool", "A."), "works");
+        assert_eq!(support("Bool", "No effect."), "ignored");
+        assert_eq!(type_name("Bool").unwrap(), "boolean");
+        assert!(type_name("Float").is_err());
     }
 
     #[test]

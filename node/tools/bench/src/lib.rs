@@ -53,7 +53,7 @@ mod watch;
 use std::io::{self, Write as _};
 
 use anyhow::{Result, anyhow, bail};
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 
 use cases::Case;
 
@@ -80,6 +80,11 @@ enum Command {
     Case(Box<Case>),
     Compare(compare::Flags),
     Size(size::Flags),
+}
+
+/// The command line, from which shell completions and manual pages are generated.
+pub fn definition() -> clap::Command {
+    Bench::command()
 }
 
 /// Runs the command with the arguments after `bench`. Call it on the main thread.

@@ -23,7 +23,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use clap::Parser;
+use clap::{CommandFactory as _, Parser};
 use connect::{Session, Variables};
 use tokio::net::TcpListener;
 
@@ -45,6 +45,11 @@ struct Flags {
     user_from_input: bool,
     #[command(flatten)]
     connect: connect::Flags,
+}
+
+/// The command line, from which shell completions and manual pages are generated.
+pub fn definition() -> clap::Command {
+    Flags::command()
 }
 
 /// Runs the command with the arguments after `console`.

@@ -40,7 +40,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use clap::Parser;
+use clap::{CommandFactory as _, Parser};
 use connect::{Defaults, Session, Target, Variables};
 use platform::{Disk, RealDisk};
 
@@ -76,6 +76,11 @@ struct Flags {
     user_from_input: bool,
     #[command(flatten)]
     connect: connect::Flags,
+}
+
+/// The command line, from which shell completions and manual pages are generated.
+pub fn definition() -> clap::Command {
+    Flags::command()
 }
 
 /// Runs the command with the arguments after `explain`.

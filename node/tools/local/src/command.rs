@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use clap::Parser;
+use clap::{CommandFactory as _, Parser};
 use serde_json::{Value, json};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
@@ -72,6 +72,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The file in the data directory that stores the number of members and their ports: the members'
 /// data contains these ports, so a restart must use the same ones.
 const LAYOUT_FILE: &str = "local.json";
+
+/// The command line, from which shell completions and manual pages are generated.
+pub fn definition() -> clap::Command {
+    Flags::command()
+}
 
 /// Runs the command with the arguments after `local`. Call it on the main thread.
 pub fn main(arguments: &[String]) -> Result<()> {

@@ -26,4 +26,4 @@ mod os;
 pub mod slow_sync;
 mod status;
 
-pub use command::main;
+pub use command::{definition, main};

@@ -12,7 +12,7 @@ mod verify;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 
 pub use crate::mirror::{NewMember, Place, ReadMember};
 
@@ -33,6 +33,11 @@ enum Command {
     Check(Box<check::Flags>),
     Mirror(Box<mirror::Flags>),
     Verify(Box<verify::Flags>),
+}
+
+/// The command line, from which shell completions and manual pages are generated.
+pub fn definition() -> clap::Command {
+    Flags::command()
 }
 
 /// Runs the command with the arguments after `migrate`, and returns its exit code.

@@ -24,7 +24,7 @@ mod set_owner;
 pub mod survey;
 
 use anyhow::Result;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 
 pub use survey::{Paths, Survey, survey};
 
@@ -45,6 +45,11 @@ struct Util {
 enum Command {
     Recover(recover::Flags),
     SetOwner(set_owner::Flags),
+}
+
+/// The command line, from which shell completions and manual pages are generated.
+pub fn definition() -> clap::Command {
+    Util::command()
 }
 
 /// Runs the command with the arguments after `util`.

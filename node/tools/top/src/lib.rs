@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use clap::Parser;
+use clap::{CommandFactory as _, Parser};
 use connect::{Defaults, Session, Variables};
 
 pub use members::{Observed, observe};
@@ -59,6 +59,11 @@ struct Flags {
     rows: usize,
     #[command(flatten)]
     connect: connect::Flags,
+}
+
+/// The command line, from which shell completions and manual pages are generated.
+pub fn definition() -> clap::Command {
+    Flags::command()
 }
 
 /// Runs the command with the arguments after `top`.

@@ -160,7 +160,7 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
     type Case<'a> = (&'a [&'a str], &'a [(&'a str, &'a str)], &'a [&'a str]);
     let cases: &[Case<'_>] = &[
         // Unknown flags and arguments.
-        (&["--no-such-flag=1"], &[], &["-no-such-flag", "--help"]),
+        (&["--no-such-flag=1"], &[], &["-no-such-flag", "help flags"]),
         (&["member"], &[], &["\"member\"", "begin with -"]),
         (&["--name"], &[], &["flag needs an argument: -name"]),
         // Invalid values.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -17,14 +18,15 @@ const MISSING: &str = "a version of etcd or etcdctl is missing; run `make tools`
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The flags in the help of a program, each with the rest of its line.
+/// The flags in the help of a program, each with the line after it.
 fn help(program: &Path) -> Vec<(String, String)> {
-    let output = Command::new(program).arg("--help").output();
+    let output = Command::new(program).arg0("etcd").arg("--help").output();
     let text = String::from_utf8(output.expect("the program starts").stdout).expect("text");
-    let lines = text.lines().filter_map(|line| line.strip_prefix("  --"));
-    let flags = lines.map(|line| line.split_once(' ').unwrap_or((line, "")));
-    let flags: Vec<_> =
-        flags.map(|(name, rest)| (name.to_owned(), rest.trim().to_owned())).collect();
+    let flags = text.lines().zip(text.lines().skip(1)).filter_map(|(line, next)| {
+        let name = line.strip_prefix("  --")?.split(' ').next()?;
+        Some((name.to_owned(), next.trim().to_owned()))
+    });
+    let flags: Vec<_> = flags.collect();
     assert!(flags.len() > 80, "{text}");
     flags
 }
@@ -74,7 +76,7 @@ fn a_former_name_conflicts_with_its_successor_as_in_etcd_3_6() {
     assert!(former.len() > 20, "{former:?}");
     for (name, _) in former {
         let (_, meaning) = ours.iter().find(|flag| flag.0 == name).expect(&name);
-        let last = meaning.trim_end_matches(')').rsplit(' ').next();
+        let last = meaning.trim_end_matches('.').rsplit(' ').next();
         let successor = match last.expect("a word") {
             flag if flag.starts_with("--") => flag.to_owned(),
             gate => format!("--feature-gates={gate}"),

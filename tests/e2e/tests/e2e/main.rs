@@ -21,6 +21,7 @@ mod full_disk;
 mod fuzz;
 mod gateway;
 mod gateway_limits;
+mod help;
 mod hostile_peers;
 mod leases;
 mod listeners;

@@ -1,6 +1,7 @@
 //! The configurations to compare: generated from the flags, and written in `testdata/`.
 
 use std::collections::BTreeMap;
+use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -209,9 +210,11 @@ const OWN_FLAGS: &[&str] =
 fn flags() -> BTreeMap<String, Type> {
     let mut flags = BTreeMap::new();
     for program in [Kind::Etcd.program().expect("found before"), quorate()] {
-        let help = Command::new(program).arg("--help").output();
+        let help = Command::new(program).arg0("etcd").arg("--help").output();
         let help = help.expect("the program starts").stdout;
-        for line in String::from_utf8_lossy(&help).lines() {
+        let help = String::from_utf8_lossy(&help);
+        // The last section has the flags of former versions, which etcd does not have.
+        for line in help.lines().take_while(|line| !line.starts_with("Flags of etcd")) {
             let Some(line) = line.strip_prefix("  --") else {
                 continue;
             };
@@ -219,8 +222,6 @@ fn flags() -> BTreeMap<String, Type> {
             let default = default.trim().trim_matches('\'');
             let ends = |ends: &[&str]| ends.iter().any(|end| name.ends_with(end));
             let kind = match default {
-                // A flag of a former version, which etcd does not have.
-                _ if default.starts_with('(') => continue,
                 _ if name == "version" || name.starts_with("quorate-") => continue,
                 _ if OWN_FLAGS.contains(&name) => continue,
                 "true" | "false" => Type::Switch,

@@ -154,15 +154,19 @@ pub(super) fn creation_rules() -> Vec<CreationRule> {
     rules
 }
 
-/// Every supported flag of `quorate --help`, as `--NAME=DEFAULT`.
+/// Every supported flag of `quorate help flags`, as `--NAME=DEFAULT`.
 fn flags_of_the_program() -> Vec<String> {
-    let output =
-        Command::new(testkit::quorate()).arg("--help").output().expect("the program starts");
+    let output = Command::new(testkit::quorate())
+        .args(["help", "flags"])
+        .output()
+        .expect("the program starts");
     let help = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     let supported = help.lines().take_while(|line| !line.starts_with("Flags of etcd"));
     supported
         .filter_map(|line| line.strip_prefix("  --"))
         .map(|line| line.split_once(' ').unwrap_or((line, "")))
+        // The member ignores it with a warning.
+        .filter(|(name, _)| *name != "backend-bbolt-freelist-type")
         .map(|(name, default)| format!("--{name}={}", default.trim_matches('\'')))
         .collect()
 }

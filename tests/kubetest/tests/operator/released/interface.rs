@@ -18,14 +18,16 @@ use crate::world::{workspace, world};
 
 type Names = BTreeSet<String>;
 
-/// The commands that the help of no other command lists.
-const COMMANDS: [&str; 11] = [
+/// The programs, and the commands of `quorate` that have a parser of their own.
+const COMMANDS: [&str; 13] = [
     "kubectl-quorate",
     "quorate",
     "quorate bench",
+    "quorate completion",
     "quorate console",
     "quorate explain",
     "quorate local",
+    "quorate manual",
     "quorate migrate",
     "quorate top",
     "quorate util",
@@ -167,7 +169,15 @@ fn add_command(found: &mut Names, command: &str) {
     let output = run(command, &["--help"]);
     assert!(output.status.success(), "{command}: {output:?}");
     found.insert(format!("command {command}"));
-    let help = String::from_utf8_lossy(&output.stdout).into_owned();
+    let mut help = String::from_utf8_lossy(&output.stdout).into_owned();
+    if command == "quorate" {
+        for topic in ["quorate help", "quorate help flags"] {
+            let output = run(topic, &[]);
+            assert!(output.status.success(), "{topic}: {output:?}");
+            found.insert(format!("command {topic}"));
+            help += &String::from_utf8_lossy(&output.stdout);
+        }
+    }
     let mut section = "";
     for line in help.lines() {
         if !line.starts_with(' ') {
