@@ -101,6 +101,10 @@ fi
 /usr/bin/*
 /usr/lib/systemd/system/etcd.service
 /usr/share/quorate
+/usr/share/bash-completion/completions/quorate
+/usr/share/fish/vendor_completions.d/quorate.fish
+/usr/share/zsh/site-functions/_quorate
+%doc /usr/share/man/man1/*
 %license /usr/share/doc/quorate/LICENSE*
 %doc /usr/share/doc/quorate/standalone.md
 %dir /usr/share/doc/quorate

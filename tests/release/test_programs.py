@@ -13,6 +13,14 @@ from support import CACHED_TOOLS, DIST, HOSTS, TARGET, eventually, released, run
 MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
 PROGRAMS = ["etcd", "etcdctl", "etcdutl", "quorate"]
 DOCUMENTS = ["LICENSE", "LICENSES-etcd", "LICENSES-libraries", "standalone.md"]
+# The files for the shells and for man in the archive, and where the .deb installs them.
+HELP = {
+    "completions/quorate.bash": "bash-completion/completions/quorate",
+    "completions/_quorate": "zsh/vendor-completions/_quorate",
+    "completions/quorate.fish": "fish/vendor_completions.d/quorate.fish",
+    "man/man1/quorate.1.gz": "man/man1/quorate.1.gz",
+    "man/man1/quorate-migrate-mirror.1.gz": "man/man1/quorate-migrate-mirror.1.gz",
+}
 
 
 def unpacked(architecture: str) -> Path:
@@ -60,7 +68,9 @@ class Files(unittest.TestCase):
             folder = unpacked(architecture)
             self.assertEqual(folder.name, f"etcd-v{version}-linux-{architecture}")
             names = sorted(file.name for file in folder.iterdir())
-            self.assertEqual(names, sorted(PROGRAMS + DOCUMENTS))
+            self.assertEqual(
+                names, sorted([*PROGRAMS, *DOCUMENTS, "completions", "man"])
+            )
             self.assertIn("etcdctl/v3", (folder / "LICENSES-etcd").read_text())
             self.assertIn("\nring v", (folder / "LICENSES-libraries").read_text())
             self.assertIn("quorate::main", run("nm", "--demangle", folder / "quorate"))
@@ -78,6 +88,20 @@ class Files(unittest.TestCase):
                     program = unpacked(architecture) / name
                     run("cmp", program, f"{root}/usr/bin/{name}")
                     self.assertIn(run("sha256sum", program).split()[0], digests)
+                for name, installed in HELP.items():
+                    file = unpacked(architecture) / name
+                    run("cmp", file, f"{root}/usr/share/{installed}")
+                    digest = run("sha256sum", file).split()[0]
+                    in_rpm = installed.replace("vendor-completions", "site-functions")
+                    self.assertIn(f"{digest}  /usr/share/{in_rpm}", digests)
+                page = run("zcat", f"{root}/usr/share/man/man1/etcd.1.gz")
+                self.assertIn(r"\-\-data\-dir", page)
+
+    def test_the_completions_are_those_of_the_program(self) -> None:
+        script = run(unpacked("amd64") / "quorate", "completion", "bash")
+        for architecture in MACHINES:
+            packed = unpacked(architecture) / "completions/quorate.bash"
+            self.assertEqual(packed.read_text().strip(), script)
 
 
 class Clusters(unittest.TestCase):

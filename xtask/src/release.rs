@@ -7,9 +7,11 @@
 //! target/dist/SHA256SUMS
 //! ```
 //!
-//! `toolchain` installs the linkers, `programs` builds, `licenses` collects the licences, and
-//! `packages` packs. `make test-release` checks the results (`tests/release`).
+//! `toolchain` installs the linkers, `programs` builds, `licenses` collects the licences, `help`
+//! generates the shell completions and the manual pages, and `packages` packs. `make test-release`
+//! checks the results (`tests/release`).
 
+mod help;
 mod licenses;
 mod packages;
 pub(crate) mod programs;
@@ -18,6 +20,7 @@ pub(crate) mod toolchain;
 use std::path::Path;
 use std::process::Command;
 
+use self::help::Help;
 use self::packages::Packer;
 use self::toolchain::{Architecture, Toolchain};
 use crate::{Result, git, steps};
@@ -35,7 +38,8 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     }
     // Everything that may be missing comes before the first long build.
     packages::check_packers()?;
-    for architecture in &architectures {
+    let host = Architecture::host()?;
+    for architecture in architectures.iter().chain([&host]) {
         Toolchain::ensure(*architecture)?;
     }
     let version = version();
@@ -43,9 +47,18 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     let time_s = commit_time_s()?;
     let output = programs::target().join("dist");
     packages::recreate(&output)?;
+    // A cross-built program does not run here, and the help is the same on every architecture.
+    let host_profile = if architectures.contains(&host) { profile } else { "quick" };
+    let of_host = programs::build(host, host_profile)?;
+    let generated = programs::target().join("packing/help");
+    packages::recreate(&generated)?;
+    let help = Help::generate(&of_host.executables[0], &generated)?;
     for architecture in architectures {
+        let programs =
+            if architecture == host { &of_host } else { &programs::build(architecture, profile)? };
         let packer = Packer {
-            programs: &programs::build(architecture, profile)?,
+            programs,
+            help: &help,
             architecture,
             version: &version,
             etcd_version: &etcd_version,

@@ -9,6 +9,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::help::Help;
 use super::programs::{self, Programs};
 use super::toolchain::{Architecture, GLIBC};
 use crate::{Result, paths, steps};
@@ -22,6 +23,7 @@ const MANUAL: &str = "docs/machines/standalone.md";
 /// What the files of one architecture have in common.
 pub(super) struct Packer<'a> {
     pub(super) programs: &'a Programs,
+    pub(super) help: &'a Help,
     pub(super) architecture: Architecture,
     pub(super) version: &'a str,
     pub(super) etcd_version: &'a str,
@@ -52,6 +54,12 @@ impl Packer<'_> {
         let tree = Tree::empty()?;
         for file in self.programs.executables.iter().chain(&self.documents()) {
             tree.copy_into(&folder, file)?;
+        }
+        for file in [&self.help.bash, &self.help.zsh, &self.help.fish] {
+            tree.copy_into(&format!("{folder}/completions"), file)?;
+        }
+        for page in &self.help.pages {
+            tree.copy_into(&format!("{folder}/man/man1"), page)?;
         }
         // Not a symbolic link: installers move single programs out of the folder.
         let quorate = tree.0.join(&folder).join("quorate");
@@ -127,6 +135,15 @@ impl Packer<'_> {
         for file in &self.documents() {
             tree.copy_into("usr/share/doc/quorate", file)?;
         }
+        for page in &self.help.pages {
+            tree.copy_into("usr/share/man/man1", page)?;
+        }
+        tree.create("usr/share/man/man1/etcd.1.gz", |at| symlink("quorate.1.gz", at))?;
+        tree.copy_as("usr/share/bash-completion/completions/quorate", &self.help.bash)?;
+        // Debian's zsh does not search the usual directory.
+        let functions = if format == "deb" { "vendor-completions" } else { "site-functions" };
+        tree.copy_into(&format!("usr/share/zsh/{functions}"), &self.help.zsh)?;
+        tree.copy_into("usr/share/fish/vendor_completions.d", &self.help.fish)?;
         let own = packaging(format);
         tree.copy_into("usr/lib/systemd/system", &own.join("etcd.service"))?;
         tree.copy_into("usr/share/quorate", &own.join("settings"))?;
@@ -179,7 +196,11 @@ impl Tree {
     /// Copies a file under its own name. It stays executable if it is.
     fn copy_into(&self, folder: &str, file: &Path) -> Result<()> {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
-        self.create(&format!("{folder}/{name}"), |at| fs::copy(file, at).map(drop))
+        self.copy_as(&format!("{folder}/{name}"), file)
+    }
+
+    fn copy_as(&self, path: &str, file: &Path) -> Result<()> {
+        self.create(path, |at| fs::copy(file, at).map(drop))
     }
 
     fn create(&self, path: &str, create: impl FnOnce(&Path) -> io::Result<()>) -> Result<()> {

@@ -47,6 +47,13 @@ impl Architecture {
         found.ok_or_else(|| format!("unknown architecture {name:?}, expected amd64 or arm64"))
     }
 
+    /// The architecture of this machine.
+    pub(crate) fn host() -> Result<Architecture> {
+        let machine = std::env::consts::ARCH;
+        let found = Self::ALL.into_iter().find(|known| known.machine == machine);
+        found.ok_or_else(|| format!("cannot build on {machine}, expected x86_64 or aarch64"))
+    }
+
     /// Rust's name of the target.
     pub(crate) fn triple(self) -> String {
         format!("{}-unknown-linux-gnu", self.machine)
