@@ -1,8 +1,8 @@
 //! `options.extraArgs`: which flags of a member a user may set, and with which values.
 //!
-//! Every flag of `quorate --help` matches exactly one of the three tables, whose entries are regular
-//! expressions. A test with the program and an API server checks this, so a new flag needs a
-//! decision here.
+//! Every supported flag of `quorate help flags` matches exactly one of the three tables, whose
+//! entries are regular expressions. A test with the program and an API server checks this, so a new
+//! flag needs a decision here.
 
 use std::borrow::Cow;
 
@@ -146,7 +146,7 @@ impl JsonSchema for ExtraArg {
             ),
             rule(
                 format!("{reserved} || {typed} || self.matches('^--({allowed})$')"),
-                "options.extraArgs has an unknown flag or an invalid value, expected --NAME=VALUE as in `quorate --help`",
+                "options.extraArgs has an unknown flag or an invalid value, expected --NAME=VALUE as in `quorate help flags`",
             ),
         ];
         json_schema!({"type": "string", "maxLength": LENGTH_MAX, "x-kubernetes-validations": rules})

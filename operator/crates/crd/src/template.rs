@@ -280,7 +280,7 @@ pub struct Options {
     )]
     pub advertised_client_addresses: Vec<String>,
 
-    /// Further flags of the members, each as --NAME=VALUE; `quorate --help` lists them. Flags that the operator sets, that have a field here, or that endanger the data are rejected.
+    /// Further flags of the members, each as --NAME=VALUE; `quorate help flags` lists them. Flags that the operator sets, that have a field here, or that endanger the data are rejected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub extra_args: Vec<ExtraArg>,
