@@ -60,6 +60,8 @@ pub(crate) struct Client {
     user: &'static str,
     login: Option<Login>,
     must_log_in: bool,
+    /// A watch needs a token. A call may be pending, so the login is the next one.
+    lacks_token: bool,
 }
 
 /// The clients of a run. The first one is `root`, and makes calls to the end.
@@ -87,6 +89,7 @@ impl Client {
         if context.now_us > CLIENTS_TO_US {
             return None;
         }
+        self.must_log_in |= std::mem::take(&mut self.lacks_token);
         if self.must_log_in {
             return Some(Call { request: Request::Authenticate(self.user.into()), login: None });
         }
@@ -131,8 +134,20 @@ impl Client {
         self.login.as_ref().map(|login| login.token.clone())
     }
 
+    /// A member has refused a watch with that token. Its own calls show whether a token is invalid,
+    /// but some of them succeed without any.
+    pub(crate) fn on_refused_watch(&mut self) {
+        self.lacks_token = self.login.is_none();
+    }
+
     fn new(user: &'static str, workload: impl Workload + 'static) -> Client {
-        Client { workload: Box::new(workload), user, login: None, must_log_in: false }
+        Client {
+            workload: Box::new(workload),
+            user,
+            login: None,
+            must_log_in: false,
+            lacks_token: false,
+        }
     }
 }
 

@@ -140,8 +140,9 @@ impl World {
                 response.watch_id,
                 response.header.map_or(0, |header| header.revision)
             ));
-            let (_, listeners, mut context) = self.clients();
+            let (callers, listeners, mut context) = self.clients();
             if !listeners[client].watcher.on_response(response, &mut context)? {
+                callers[0].client.on_refused_watch();
                 return self.close_stream(client, id);
             }
         }
