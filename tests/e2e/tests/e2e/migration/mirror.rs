@@ -79,7 +79,8 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
 
     // Neither a new user nor a compaction ahead of the mirror is in its watch.
     if access == Access::Password {
-        etcdctl(&mut world, &old_url, "user add late:word");
+        let add = format!("etcdctl --endpoints={old_url} user add late:word");
+        world.repeat(&add, Some("user name already exists"));
         world.await_log(new, "a user or a role of the source has changed");
         world.log_in();
     }
@@ -92,7 +93,9 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
         let put = pb::PutRequest { key: "compacted".into(), ..Default::default() };
         let put: pb::PutResponse = world.ask(old, "/etcdserverpb.KV/Put", &put);
         let revision = put.header.expect("a header").revision;
-        etcdctl(world, &old_url, &format!("compact --physical {revision}"));
+        // With many keys, the command can time out although the compaction goes on.
+        let script = format!("etcdctl --endpoints={old_url} compact --physical {revision}");
+        world.repeat(&script, Some("has been compacted"));
     };
     compact(&mut world);
     let before = world.members[new].log_text().matches(EQUAL).count();
