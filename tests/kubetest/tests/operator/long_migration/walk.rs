@@ -201,8 +201,10 @@ impl Walk {
         let migration = json!({"from": null, "to": to, "until": "Joined", "rollback": false, "services": ["etcd"]});
         set(&self.cluster, &migration);
         start_requested_members(&self.cluster, &self.source);
-        // The Pod of the learner is ready, so the Service stays.
-        self.check("hand-over", true);
+        // The operator's voters remain a majority, so a member of etcd may stay a learner. Its Pod is
+        // ready, and the Service then does not move.
+        let has_learner = self.settings.etcd_members >= self.settings.replicas as usize;
+        self.check("hand-over", has_learner);
     }
 
     fn roll_back_hand_over(&self) {
