@@ -148,6 +148,16 @@ impl agreement::Members for Requests<'_> {
         })
     }
 
+    async fn read_ahead(&mut self, member: MemberId) {
+        let client = self.client;
+        let url = self.url(member);
+        let call = || async {
+            let request = bounded(pb::HashRequest {}, LONG_CALL);
+            answer("read ahead", LONG_CALL, client.maintenance(url)?.hash(request)).await
+        };
+        let _ = client.logged_in(url, call).await;
+    }
+
     async fn hash(&mut self, member: MemberId, revision: i64) -> Result<Hash, Refusal> {
         let client = self.client;
         let url = self.url(member);

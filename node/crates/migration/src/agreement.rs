@@ -24,7 +24,7 @@ mod auth;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
@@ -46,6 +46,10 @@ pub trait Members {
     /// `Maintenance.Status`. The error is the reason, for a person.
     fn status(&mut self, member: MemberId)
     -> impl Future<Output = Result<Position, String>> + Send;
+
+    /// `Maintenance.Hash`, which makes the member read its database into the page cache. The result
+    /// is of no use, and an error only means that the next hash may be slow.
+    fn read_ahead(&mut self, member: MemberId) -> impl Future<Output = ()> + Send;
 
     /// `Maintenance.HashKV`; the revision can be 0.
     fn hash(
@@ -238,6 +242,8 @@ struct State {
     groups: BTreeMap<MemberId, MemberId>,
     positions: BTreeMap<MemberId, Position>,
     samples: BTreeMap<MemberId, Sample>,
+    /// These members have been asked to read their database.
+    read_ahead: BTreeSet<MemberId>,
     /// These members get no more requests.
     doubts: BTreeMap<MemberId, Doubt>,
 }
@@ -267,6 +273,11 @@ impl State {
         let asked = if is_quiet && round % 2 == 1 { 0 } else { highest.revision };
         let mut hashed = Vec::new();
         for member in self.remaining() {
+            // During `HashKV`, etcd applies no write, and as the leader it may renew no lease. That
+            // must not include the time for reading a disk, and `Hash` blocks nothing.
+            if self.read_ahead.insert(member) {
+                cluster.read_ahead(member).await;
+            }
             if self.ask_hash(member, asked, cluster).await {
                 hashed.push(member);
             }

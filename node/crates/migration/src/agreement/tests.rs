@@ -34,6 +34,7 @@ struct Store {
     auth_error: Option<&'static str>,
     is_stuck: bool,
     is_down: bool,
+    reads_ahead: usize,
 }
 
 impl Store {
@@ -134,6 +135,7 @@ impl Model {
     }
 
     fn compare(&mut self) -> Agreement {
+        self.stores.iter_mut().for_each(|store| store.reads_ahead = 0);
         let comparison = pin!(compare(&IDS, self));
         match comparison.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(comparison) => comparison.agreement,
@@ -158,7 +160,12 @@ impl Members for Model {
         })
     }
 
+    async fn read_ahead(&mut self, member: MemberId) {
+        self.stores[member.0 as usize - 1].reads_ahead += 1;
+    }
+
     async fn hash(&mut self, member: MemberId, revision: i64) -> Result<Hash, Refusal> {
+        assert_eq!(self.stores[member.0 as usize - 1].reads_ahead, 1);
         let (member, store) = self.answer(member);
         let current_revision = store.revision();
         let hash = match store.stored.iter().find(|(stored, _)| *stored == revision) {

@@ -151,6 +151,11 @@ impl Members for Cluster {
         })
     }
 
+    async fn read_ahead(&mut self, member: MemberId) {
+        let path = "/etcdserverpb.Maintenance/Hash";
+        let _: Result<pb::HashResponse, _> = self.call(member, path, &pb::HashRequest {}).await;
+    }
+
     async fn hash(&mut self, member: MemberId, revision: i64) -> Result<Hash, Refusal> {
         let request = pb::HashKvRequest { revision };
         let path = "/etcdserverpb.Maintenance/HashKV";

@@ -170,6 +170,8 @@ fn learners_of_a_quiet_compacted_cluster_are_equal_and_a_dead_member_is_unknown(
     mixed.add_learner(QUORATE);
     // After a restart it has no stored hash of the compaction, unlike the others.
     mixed.verify("equal", "before the restart");
+    let reads_ahead = "etcd_mvcc_hash_duration_seconds_count";
+    assert!(required_metric(&mixed.cluster.members[0].endpoint(), reads_ahead) >= 1.0);
     mixed.cluster.members[2].terminate();
 
     let (code, text) = mixed.migrate(&["verify"]);
