@@ -67,7 +67,7 @@ fn healthy(voters: u64) -> Observed {
                 ..NewCertificate::default()
             }),
         },
-        disk: Some(Disk { path: "/data".to_owned(), free_bytes: 10_000_000_000 }),
+        disk: Some(Disk { path: "/data".to_owned(), free_bytes: 20_000_000_000 }),
         ..Observed::default()
     }
 }
