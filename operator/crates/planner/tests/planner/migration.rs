@@ -421,6 +421,12 @@ impl World {
 
     /// Takes the step that the status requests from the owner. Returns whether there was one.
     pub(crate) fn owner_responds(&mut self, waiting: &[WaitingOn]) -> bool {
+        if let Some(number) = self.lost_member_to_remove(waiting) {
+            self.config.remove(&number);
+            self.migration().compared = None;
+            self.update();
+            return true;
+        }
         let Some(moving) = &mut self.moving else {
             return false;
         };
@@ -448,6 +454,17 @@ impl World {
         has_changed
     }
 
+    /// A member of etcd that its owner has stopped for good, if the status advises its removal.
+    fn lost_member_to_remove(&self, waiting: &[WaitingOn]) -> Option<u64> {
+        let moving = self.moving.as_ref().filter(|_| self.has_quorum())?;
+        let is_advised = |number: &u64| {
+            let advice = format!("if it is lost, run `etcdctl member remove {}`", id(*number));
+            waiting.iter().any(|reason| reason.to_string().contains(&advice))
+        };
+        let retired = moving.etcd.iter().filter(|(_, process)| process.is_retired);
+        retired.map(|(number, _)| *number).find(is_advised)
+    }
+
     /// `None`: the operator has the voters, and the rules of every cluster apply.
     pub(crate) fn migration_result(&self) -> Option<Result<(), &'static str>> {
         let moving = self.moving.as_ref().filter(|_| self.has_quorum() && !self.gone)?;
@@ -471,7 +488,9 @@ impl World {
         let mut moving = self.moving.clone()?;
         for process in moving.etcd.values_mut() {
             let is_settled = self.now.saturating_sub(process.since) >= self.policy.min_healthy_ms;
-            process.since = START_MS - if is_settled { self.policy.min_healthy_ms } else { 0 };
+            // Only a retired member stays away for so long that the planner calls it lost.
+            let settled_ms = if process.is_retired { HOUR } else { self.policy.min_healthy_ms };
+            process.since = START_MS - if is_settled { settled_ms } else { 0 };
         }
         Some(moving)
     }
