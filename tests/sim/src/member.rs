@@ -52,7 +52,7 @@ use crate::recovery;
 use crate::report::Counters;
 use crate::settings::Settings;
 use crate::trace::Trace;
-use crate::{Breakage, MILLISECOND_US};
+use crate::{Breakage, FAULTS_TO_US, MILLISECOND_US};
 
 const TICK: Duration = Duration::from_millis(100);
 
@@ -145,7 +145,10 @@ pub(crate) struct Context<'a> {
 
 impl Context<'_> {
     fn after_step_pause(&mut self, local: Local) {
-        let delay = self.rng.below(self.settings.step_pause_us_max);
+        // Slow steps are a fault too: the work that they have put off must end with the run.
+        let has_faults = self.now_us < FAULTS_TO_US;
+        let pause_us_max = self.settings.step_pause_us_max;
+        let delay = self.rng.below(if has_faults { pause_us_max } else { MILLISECOND_US });
         self.actions.push(Action::After(delay, local));
     }
 

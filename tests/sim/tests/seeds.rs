@@ -170,6 +170,14 @@ fn watchers_log_in_after_auth_was_enabled_again() {
     run(5_053_080_074, Options::default()).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+/// In the first seed the quota is full after the faults, and the second has slow compactions.
+#[test]
+fn a_full_quota_and_queued_compactions_do_not_prevent_the_recovery() {
+    for seed in [13_484_460_342, 13_484_463_037] {
+        run(seed, Options::default()).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
 #[test]
 fn detects_a_wal_without_fsync() {
     detects(Breakage::NoSync, "restart", &[]);

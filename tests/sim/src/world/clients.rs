@@ -95,7 +95,9 @@ impl World {
             Err(Error::Timeout) => self.counters.unknown += 1,
             Err(_) => self.counters.failed += 1,
         }
-        if reply.is_ok() && self.now_us > FAULTS_TO_US + HEALING_US {
+        // A small quota can fill up again after the faults, and NOSPACE is then the correct reply.
+        let is_served = matches!(reply, Ok(_) | Err(Error::NoSpace));
+        if is_served && self.now_us > FAULTS_TO_US + HEALING_US {
             let is_put = matches!(operation.call.request, Request::Kv(Op::RequestPut(_)));
             self.counters.completed_after_faults += 1;
             self.counters.puts_after_faults += u64::from(is_put);
