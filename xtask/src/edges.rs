@@ -37,21 +37,22 @@ pub(crate) const CRATES: &[Crate] = &[
     normal("tls", &["dns", "x509"]),
     normal("client", &["api", "tls"]),
     normal("failpoint", &[]),
+    pure("marks", &[]),
     normal("telemetry", &["platform"]),
     normal("workers", &[]),
     // storage
-    normal("wal", &["platform", "raftpb"]),
+    normal("wal", &["marks", "platform", "raftpb"]),
     normal("snap", &["failpoint", "platform", "raftpb"]),
-    normal("backend", &["failpoint", "platform"]),
+    normal("backend", &["failpoint", "marks", "platform"]),
     // state
-    pure("mvcc", &["api", "backend", "failpoint"]),
+    pure("mvcc", &["api", "backend", "failpoint", "marks"]),
     pure("lease", &["api", "backend"]),
     pure("auth", &["api", "backend"]),
     pure("membership", &["api", "backend", "raftpb"]),
-    pure("apply", &["api", "auth", "backend", "lease", "membership", "mvcc", "raftpb"]),
+    pure("apply", &["api", "auth", "backend", "lease", "marks", "membership", "mvcc", "raftpb"]),
     // consensus and peers
-    pure("raftnode", &["platform", "raftpb"]),
-    normal("rafthttp", &["metrics", "raftpb", "servemux", "tls", "workers"]),
+    pure("raftnode", &["marks", "platform", "raftpb"]),
+    normal("rafthttp", &["marks", "metrics", "raftpb", "servemux", "tls", "workers"]),
     // the member and its command-line tools
     normal(
         "server",
@@ -63,6 +64,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "failpoint",
             "jwt",
             "lease",
+            "marks",
             "membership",
             "metrics",
             "mvcc",
@@ -85,6 +87,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "auth",
             "failpoint",
             "http2",
+            "marks",
             "membership",
             "metrics",
             "mvcc",
@@ -215,6 +218,7 @@ pub(crate) const CRATES: &[Crate] = &[
         &[
             "backend",
             "failpoint",
+            "marks",
             "metrics",
             "modelstd",
             "platform",

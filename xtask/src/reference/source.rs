@@ -56,7 +56,8 @@ impl Source {
         only(found, &format!("`{marker}` in the crate {folder}"))
     }
 
-    /// Finds `const NAME: Type = expression;` or `name: 123,` in a crate.
+    /// Finds `const NAME: Type = expression;`, `Limit::new("crate::NAME", expression);` or
+    /// `name: 123,` in a crate.
     pub(super) fn constant(&self, folder: &str, name: &str) -> Result<Constant<'_>> {
         let found = self.of_crate(folder).flat_map(|text| constants(text, name));
         only(found, &format!("definition of {name} in the crate {folder}"))
@@ -100,6 +101,7 @@ pub(super) fn literals(mut text: &str) -> Vec<String> {
 
 fn constants<'a>(text: &'a str, name: &str) -> Vec<Constant<'a>> {
     let declaration = format!("const {name}: ");
+    let limit = format!("::{name}\", ");
     let field = format!("{name}: ");
     let mut found = Vec::new();
     let mut doc = String::new();
@@ -109,11 +111,13 @@ fn constants<'a>(text: &'a str, name: &str) -> Vec<Constant<'a>> {
             continue;
         }
         let doc = std::mem::take(&mut doc);
-        let expression = match line.split_once(&declaration) {
-            Some((_, rest)) => rest.split_once(" = ").map(|(_, value)| value),
-            None => line
-                .strip_prefix(&field)
-                .filter(|value| value.starts_with(|c: char| c.is_ascii_digit())),
+        let expression = if let Some((_, rest)) = line.split_once(&declaration) {
+            rest.split_once(" = ").map(|(_, value)| value)
+        } else if let Some((_, rest)) = line.split_once(&limit) {
+            rest.strip_suffix(");")
+        } else {
+            line.strip_prefix(&field)
+                .filter(|value| value.starts_with(|c: char| c.is_ascii_digit()))
         };
         if let Some(expression) = expression {
             let expression = expression.trim_end_matches([';', ',']);
@@ -151,12 +155,14 @@ mod tests {
             file("n/a/src/x/y.rs", "/// One\n/// two.\npub const A: u8 = 1 << 2;"),
             file("n/a/src/z.rs", "const B: u8 = 1;\npub c: u8,\nc: 3,"),
             file("n/a/src/w.rs", "const B: u8 = 2;"),
+            file("n/a/src/v.rs", r#"static D: Limit = Limit::new("a::D", 2 << 20);"#),
             file("n/b/src/lib.rs", "const A: u8 = 5;"),
         ];
         let source = Source { files };
         let a = source.constant("a", "A").unwrap();
         assert_eq!((a.expression, a.doc.as_str()), ("1 << 2", " One two."));
         assert_eq!(source.constant("a", "c").unwrap().expression, "3");
+        assert_eq!(source.constant("a", "D").unwrap().expression, "2 << 20");
         assert!(source.constant("a", "B").is_err());
         assert!(source.constant("b", "B").is_err());
     }

@@ -13,6 +13,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("gateway/routes.rs", "ROUTES"),
     ("grpc/response.rs", "SUCCESS"),
     ("grpc/response.rs", "USUAL_HEADERS"),
+    ("handlers/kv.rs", "READ_INLINE_BYTES_MAX"),
     ("metadata.rs", "NONE"),
     ("methods.rs", "METHODS"),
     ("methods.rs", "RULES"),

@@ -1,5 +1,6 @@
 //! Applies conf changes.
 
+use marks::mark;
 use membership::{Applied, Change, Membership};
 use prost::Message;
 use raftpb::conf::Member;
@@ -56,6 +57,7 @@ pub(crate) fn apply(
             (Ok(membership.members().cloned().collect()), Some(applied), None)
         }
         Err(error) => {
+            mark!("committed membership change is not valid");
             raft.node_id = 0;
             (Err(membership_error(&error)), None, Some(error))
         }

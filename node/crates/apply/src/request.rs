@@ -8,6 +8,7 @@ use api::etcdserverpb::{AlarmType, InternalRaftRequest, RequestV2};
 use api::nesting;
 use auth::Identity;
 use lease::LeaseId;
+use marks::mark;
 use membership::legacy::{self, LegacyRequest};
 use membership::{DowngradeInfo, MemberId, Version};
 use prost::Message;
@@ -384,6 +385,7 @@ impl Applier {
 
     fn reject_if_no_space(&self) -> Result<(), Failure> {
         if self.alarms.is_raised(AlarmType::Nospace) {
+            mark!("nospace alarm rejects a committed entry");
             Err(api::Error::NoSpace.into())
         } else {
             Ok(())

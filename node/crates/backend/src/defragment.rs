@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use failpoint::failpoint;
+use marks::{Limit, mark};
 use platform::Disk;
 
 use crate::bucket::Bucket;
@@ -36,7 +37,7 @@ const FILL_PERCENT: usize = 90;
 const RECLAIM_FILL_PERCENT: usize = 100;
 /// Bytes copied in one step. Between steps the committer checks for batches that are due; a step
 /// takes about 200 µs, for which a request on the same core may wait.
-const STEP_BYTES: usize = 128 << 10;
+static STEP_BYTES: Limit = Limit::new("backend::STEP_BYTES", 128 << 10);
 /// Under full load there is one step after each commit, which then grows with the batch, up to this.
 const STEP_BYTES_MAX: usize = 1 << 20;
 /// The copy is synced each time after this many bytes. A sync of the log on the same disk may have
@@ -246,7 +247,7 @@ impl Copy {
             evicted_bytes: (!tree.pages.passing.fits(old.sizes().1)).then_some(0),
             unsearched: None,
             added_bytes: 0,
-            step_bytes: STEP_BYTES,
+            step_bytes: STEP_BYTES.size(),
         })
     }
 
@@ -268,7 +269,7 @@ impl Copy {
             .map_err(explain)?
             .reading_values();
         let mut copied: Vec<(Key, Bytes)> = Vec::new();
-        let step_bytes = std::mem::replace(&mut self.step_bytes, STEP_BYTES);
+        let step_bytes = std::mem::replace(&mut self.step_bytes, STEP_BYTES.size());
         let mut bytes = 0;
         let bytes_max = step_bytes + std::mem::take(&mut self.added_bytes);
         while bytes < bytes_max
@@ -316,7 +317,7 @@ impl Copy {
 
     /// Applies a committed batch to the part that is already copied.
     pub(crate) fn follow(&mut self, batch: &Layer) -> Result<(), Error> {
-        self.step_bytes = batch.bytes().clamp(STEP_BYTES, STEP_BYTES_MAX);
+        self.step_bytes = batch.bytes().clamp(STEP_BYTES.size(), STEP_BYTES_MAX);
         let maps = Bucket::ALL.map(|bucket| (bucket, batch.map(bucket)));
         let is_copied = |name: &[u8], key: &[u8]| match &self.progress {
             Progress::End => true,
@@ -349,6 +350,7 @@ impl Copy {
             }
         }
         if !changes.is_empty() {
+            mark!("commit changes the copied part of a defragmentation");
             let staged = self.store.stage(&self.tree, &changes)?;
             self.tree = self.store.accept(&self.tree, staged);
         }

@@ -76,6 +76,7 @@ mod writer;
 use std::path::Path;
 use std::sync::Arc;
 
+use marks::Limit;
 use platform::Disk;
 
 pub use arrival::{Arrival, Leaves, TakeElement};
@@ -103,6 +104,9 @@ pub struct Applied {
     pub index: u64,
     pub term: u64,
 }
+
+/// The default of [`Options::pending_bytes_max`].
+static PENDING_BYTES_MAX: Limit = Limit::new("backend::PENDING_BYTES_MAX", 64 << 20);
 
 /// Options of the database.
 #[derive(Debug, Clone)]
@@ -136,7 +140,7 @@ impl Default for Options {
         Options {
             batch_changes: 10_000,
             batch_bytes: 16 << 20,
-            pending_bytes_max: 64 << 20,
+            pending_bytes_max: PENDING_BYTES_MAX.size(),
             page_bytes: 4096,
             growth_bytes: 16 << 20,
             map_bytes: 256 << 20,

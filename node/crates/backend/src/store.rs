@@ -20,6 +20,7 @@ use std::sync::atomic::{Ordering, fence};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use marks::mark;
 use platform::{Disk, DiskFile, Mapping};
 
 use crate::bucket::Bucket;
@@ -224,11 +225,13 @@ impl Store {
             }
         }
         if let Err(error) = self.sync() {
+            mark!("commit fails at the sync of its pages");
             self.free_unused(staged.taken, base.meta.high_water);
             return Err(error);
         }
         self.record.announce(base, &staged.tree, self.free_count());
         if let Err(error) = self.write_meta(&staged.tree.meta) {
+            mark!("commit fails at its meta page");
             self.unconfirmed_high_water =
                 self.unconfirmed_high_water.max(staged.tree.meta.high_water);
             self.unconfirmed.extend(staged.taken);

@@ -53,9 +53,6 @@ pub const REVOKES_IN_FLIGHT_MAX: usize = 16;
 /// lost.
 pub const EXPIRED_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// How often the remaining time of long leases is checkpointed, if that is enabled.
-pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
-
 /// Maximum number of checkpoints in one log entry; more are split.
 pub const CHECKPOINTS_PER_ENTRY_MAX: usize = 1000;
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use backend::{Backend, Committer, Options, Writer};
 use lease::{
-    CHECKPOINT_INTERVAL, Config, EXPIRED_PER_CHECK, EXPIRED_RETRY_INTERVAL, Error, KeyMove,
-    LeaseId, Lessor, REVOKES_PER_SECOND, Renewal, TTL_SECONDS_MAX, WaitEnd, ttl_seconds_min,
+    Config, EXPIRED_PER_CHECK, EXPIRED_RETRY_INTERVAL, Error, KeyMove, LeaseId, Lessor,
+    REVOKES_PER_SECOND, Renewal, TTL_SECONDS_MAX, WaitEnd, ttl_seconds_min,
 };
 use platform::{Rng, SeededRng};
 use testplatform::MemDisk;
@@ -253,7 +253,7 @@ fn the_renewal_of_an_expired_lease_waits_for_its_revoke() {
 
 #[test]
 fn long_leases_are_checkpointed() {
-    let interval = CHECKPOINT_INTERVAL;
+    let interval = seconds(300);
     let mut f = fixture(Config { checkpoint_interval: Some(interval), ..CONFIG });
     f.lessor.promote(2, seconds(1), seconds(0));
     f.grant(1, 1000, seconds(0)).expect("new");

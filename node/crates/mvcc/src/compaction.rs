@@ -35,6 +35,7 @@
 use backend::{Bucket, Writer};
 use bytes::Bytes;
 use failpoint::failpoint;
+use marks::{Limit, mark};
 
 use crate::compaction_queue::{Scheduled, Stage};
 use crate::hash::KeyValueHash;
@@ -43,7 +44,7 @@ use crate::{Error, Mvcc, MvccWriter, Revision};
 
 /// Recommended `records_max` for [`MvccWriter::compact_step`]: such a step takes well below a
 /// millisecond, also on a slow machine, so that it does not noticeably delay a write.
-pub const COMPACT_STEP_RECORDS: usize = 256;
+pub static COMPACT_STEP_RECORDS: Limit = Limit::new("mvcc::COMPACT_STEP_RECORDS", 256);
 /// Keys that a step may visit for each record that it may delete: visiting one costs less than a
 /// tenth of a deletion. Without this limit, a step that finds nothing to delete would visit the
 /// whole index.
@@ -51,7 +52,7 @@ const KEYS_PER_RECORD: usize = 8;
 /// Deletions between two calls of `keep_going`.
 const DELETIONS_PER_CHECK: usize = 32;
 /// Recommended `records_max` for [`Mvcc::compaction_hash_step`].
-pub const HASH_STEP_RECORDS: usize = 512;
+pub static HASH_STEP_RECORDS: Limit = Limit::new("mvcc::HASH_STEP_RECORDS", 512);
 
 /// The result of [`MvccWriter::compact_step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,6 +110,8 @@ impl Mvcc {
         // the member.
         if queue.epoch() == epoch {
             queue.put_back(stage?);
+        } else {
+            mark!("snapshot is installed during the hash of a compaction");
         }
         Ok(queue.needs_hashing())
     }

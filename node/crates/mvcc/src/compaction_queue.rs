@@ -25,6 +25,8 @@
 
 use std::collections::VecDeque;
 
+use marks::mark;
+
 use crate::hash::{Hashing, KeyValueHash};
 use crate::obsolete::Obsolete;
 
@@ -93,6 +95,9 @@ impl Queue {
             last.is_none_or(|last| last.revision == next.previous),
             "{next:?} does not continue {last:?}"
         );
+        if last.is_some() {
+            mark!("compaction is queued behind another");
+        }
         self.scheduled.push_back(next);
     }
 
@@ -154,6 +159,7 @@ impl Queue {
         // it removes everything that they would have. Records may be deleted already, so its hash
         // cannot be compared with that of another member.
         if finished < compacted {
+            mark!("opened database has an unfinished compaction");
             self.push(Scheduled { previous: finished, revision: compacted, stores_hash: false });
         }
     }

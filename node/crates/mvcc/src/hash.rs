@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use backend::{Bucket, View};
+use marks::Limit;
 use parking_lot::RwLock;
 
 use crate::index::{Index, Keys, Standing};
@@ -21,7 +22,7 @@ use crate::{Error, RecordKey, Revision};
 
 /// Records hashed per lookup phase: the index's lock is held for one chunk of lookups, about 100
 /// µs.
-pub(crate) const CHUNK_RECORDS: usize = 512;
+pub(crate) static CHUNK_RECORDS: Limit = Limit::new("mvcc::CHUNK_RECORDS", 512);
 /// Bytes of records held in memory during the lookups.
 const CHUNK_BYTES: usize = 1 << 20;
 
@@ -161,6 +162,7 @@ impl Hashing {
 
     /// Sets `has_keys`, or returns the key at which the search continues.
     fn search_live_key(&mut self, index: &Index, from: &[u8]) -> Option<Box<[u8]>> {
+        let walked_max = CHUNK_RECORDS.size();
         let mut walked = 0;
         let mut next = None;
         let keys = Keys { from, end: None };
@@ -168,7 +170,7 @@ impl Hashing {
             walked += 1;
             if located.is_some() {
                 self.has_keys = true;
-            } else if walked > CHUNK_RECORDS {
+            } else if walked > walked_max {
                 next = Some(key.into());
             } else {
                 return ControlFlow::Continue(());

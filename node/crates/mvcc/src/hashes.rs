@@ -1,5 +1,7 @@
 //! The hashes of a store: computed on request, or kept from its last compactions.
 
+use marks::mark;
+
 use crate::hash::{CHUNK_RECORDS, Hashing, KeyValueHash};
 use crate::state::check_revision;
 use crate::{Error, Mvcc};
@@ -33,7 +35,7 @@ impl Mvcc {
             let mut hash = hash;
             let mut more = true;
             while more {
-                match hash.step(&self.state, CHUNK_RECORDS, |state, hash| {
+                match hash.step(&self.state, CHUNK_RECORDS.size(), |state, hash| {
                     state.compacted == hash.compact_revision
                 })? {
                     Some(more_left) => more = more_left,
@@ -43,6 +45,7 @@ impl Mvcc {
             if !more {
                 return Ok((hash.done(), current));
             }
+            mark!("requested hash restarts after a compaction");
         }
     }
 

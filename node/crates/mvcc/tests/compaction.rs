@@ -60,7 +60,7 @@ impl Store {
         loop {
             let work = self
                 .mvcc_writer
-                .compact_step_while(&mut self.writer, COMPACT_STEP_RECORDS, keep_going)
+                .compact_step_while(&mut self.writer, COMPACT_STEP_RECORDS.size(), keep_going)
                 .unwrap();
             self.writer.end_local();
             steps.push(work);
@@ -84,12 +84,11 @@ fn removed(steps: &[CompactWork]) -> usize {
 #[test]
 fn a_step_visits_few_keys_whether_it_removes_none_or_all() {
     const KEYS: usize = 120_000;
-    /// Keys that a step may visit.
-    const VISITED_MAX: usize = 8 * COMPACT_STEP_RECORDS + LEAF;
+    let visited_max = 8 * COMPACT_STEP_RECORDS.size() + LEAF;
     let check = |steps: &[CompactWork]| {
         for work in steps {
-            assert!(work.keys_visited <= VISITED_MAX, "{work:?}");
-            assert!(work.deleted <= COMPACT_STEP_RECORDS, "{work:?}");
+            assert!(work.keys_visited <= visited_max, "{work:?}");
+            assert!(work.deleted <= COMPACT_STEP_RECORDS.size(), "{work:?}");
         }
     };
     let mut store = open();
@@ -99,13 +98,13 @@ fn a_step_visits_few_keys_whether_it_removes_none_or_all() {
     check(&steps);
     assert_eq!(removed(&steps), 0);
     assert_eq!(steps.iter().map(|work| work.keys_visited).sum::<usize>(), KEYS);
-    assert!(steps.len() >= KEYS / VISITED_MAX, "{} steps", steps.len());
+    assert!(steps.len() >= KEYS / visited_max, "{} steps", steps.len());
     // Each key keeps its last record and loses the one before.
     store.put(KEYS, 100);
     let steps = store.compact(&mut || true);
     check(&steps);
     assert_eq!(removed(&steps), KEYS);
-    assert!(steps.len() >= KEYS / COMPACT_STEP_RECORDS);
+    assert!(steps.len() >= KEYS / COMPACT_STEP_RECORDS.size());
     // No key stays: both its put and its tombstone are removed.
     assert_eq!(store.delete_all(), KEYS);
     store.put(1, 1);
@@ -137,7 +136,7 @@ fn the_records_of_a_key_with_many_revisions_are_deleted_in_steps() {
     }
     let steps = store.compact(&mut || true);
     assert_eq!(removed(&steps), 19_999);
-    assert!(steps.iter().all(|work| work.deleted <= COMPACT_STEP_RECORDS));
+    assert!(steps.iter().all(|work| work.deleted <= COMPACT_STEP_RECORDS.size()));
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use marks::mark;
 use parking_lot::Mutex;
 use raftpb::{MemberId, Message, MessageType};
 use tokio::sync::Notify;
@@ -116,6 +117,7 @@ impl Peer {
             Pushed::Detached(message) => self.pipeline.push(message).then_some(Route::Pipeline),
         };
         if route.is_none() {
+            mark!("full queue of a peer drops a message");
             let failures = self.stats.add_sent_failure();
             // Thousands may be dropped for a slow peer; powers of two keep the log short.
             if failures.is_power_of_two() {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use http_body::{Body, Frame};
+use marks::mark;
 use metrics::size_text;
 use parking_lot::Mutex;
 use raftpb::{MemberId, Message};
@@ -71,6 +72,7 @@ pub(crate) async fn send(
                 size = size_text(total_bytes), %error,
                 "failed to send database snapshot"
             );
+            mark!("sending a snapshot fails");
             peer.url_failed(&url);
             peer.stats.add_sent_failure();
             peer.failed(started.into_std(), "snapshot", "post", &error.to_string());

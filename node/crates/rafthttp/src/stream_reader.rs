@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderValue, Request, StatusCode};
 use http_body_util::Empty;
+use marks::mark;
 use raftpb::{Message, MessageType};
 use tokio::time::Instant;
 use workers::Workers;
@@ -53,6 +54,7 @@ pub(crate) async fn run(caller: Arc<Caller>, workers: Workers, peer: Arc<Peer>, 
                 peer.failed(started.into_std(), kind.name(), "dial", &error.to_string());
                 match &error {
                     Error::Removed { reason, .. } => {
+                        mark!("peer rejects the stream of a removed member");
                         tracing::error!(%error, "a peer rejects this member's stream permanently");
                         caller.raft.report_removed(peer.id, reason);
                     }
@@ -210,6 +212,7 @@ async fn read(
                 match silence.next() {
                     Some(deadline) => timer.as_mut().reset(deadline),
                     None => {
+                        mark!("silent stream of a peer times out");
                         end = Some(Err(Error::Timeout {
                             url: url.with(kind.path()),
                             waited: silence.limit,

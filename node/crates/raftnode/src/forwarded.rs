@@ -17,6 +17,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use marks::mark;
 use raft::{Raft, StateRole};
 use raftpb::Message;
 
@@ -99,6 +100,7 @@ impl Forwarded {
             return Err(Refusal::NotNow("there is no leader, and too many proposals wait for one"));
         }
         self.bytes += bytes;
+        mark!("forwarded proposal waits for a leader");
         self.messages.push_back((now, message));
         Ok(())
     }

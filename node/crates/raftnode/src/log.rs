@@ -17,6 +17,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use marks::mark;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
@@ -177,6 +178,7 @@ impl Log {
             self.last()
         );
         while self.last() >= first {
+            mark!("conflicting entry is removed from the log");
             let cut = self.entries.pop_back().expect("the log is not empty");
             self.bytes -= cost(&cut);
             self.unapplied_bytes -= cost(&cut);
@@ -289,6 +291,7 @@ impl Log {
     pub(crate) fn fetch_failed(&mut self, from: u64) -> Vec<GetEntriesContext> {
         let waiting = self.fetched(from, Vec::new());
         if from > self.compacted && self.memory_first > self.first() {
+            mark!("entries for a follower cannot be read from the wal");
             self.compact(self.memory_first - 1);
         }
         waiting
@@ -358,6 +361,7 @@ impl Pending {
             fetching.waiting.push(context);
         }
         if is_new {
+            mark!("entries for a follower are read from the wal");
             self.fetches.push(Fetch { from, to, max_bytes: FETCH_BYTES_MAX });
         }
     }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use marks::mark;
 use platform::Rng;
 use raft::eraftpb;
 use raft::{ProgressState, RawNode, SnapshotStatus, StateRole};
@@ -640,6 +641,7 @@ impl RaftNode {
         }
         // raft-rs would append an empty entry instead, without an error.
         if self.is_conf_change_pending() {
+            mark!("membership change waits for a pending one");
             return batch.drop(&DropReason::ConfChangePending, effects);
         }
         if let Err(reason) = self.check_conf_change(&change, None, condition) {
@@ -707,6 +709,7 @@ impl RaftNode {
         let delays_campaign = would_campaign && !self.all_durable()
             || self.apply_monitor.delays_campaign(would_campaign && !is_alone);
         if delays_campaign {
+            mark!("campaign is delayed by a slow disk or applier");
             self.raw.raft.election_elapsed = next;
             return;
         }
@@ -738,6 +741,7 @@ impl RaftNode {
         match self.apply_monitor.decide(&others) {
             Decision::Stay => {}
             Decision::Transfer(to) => {
+                mark!("leader that cannot apply transfers its leadership");
                 tracing::warn!(
                     to = %MemberId(to), committed, applied = self.delivery.applied(),
                     "this leader cannot apply entries or write its database: transferring leadership"
@@ -745,6 +749,7 @@ impl RaftNode {
                 self.raw.transfer_leader(to);
             }
             Decision::StepDown => {
+                mark!("leader that cannot apply steps down");
                 tracing::warn!(
                     committed,
                     applied = self.delivery.applied(),

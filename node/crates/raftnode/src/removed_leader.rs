@@ -12,6 +12,7 @@
 //! that the others need not wait for an election timeout. It stops both when it receives a message
 //! of a later term.
 
+use marks::mark;
 use raft::{Raft, StateRole, eraftpb};
 use raftpb::{Message, MessageType, convert};
 
@@ -46,6 +47,7 @@ impl RemovedLeader {
     pub(crate) fn new(raft: &Raft<Log>) -> RemovedLeader {
         let mut peers = Vec::new();
         if raft.state == StateRole::Leader {
+            mark!("leader applies its own removal");
             peers.extend(raft.prs().iter().map(|(&id, progress)| Peer {
                 id,
                 matched: progress.matched,

@@ -10,6 +10,7 @@
 
 use std::collections::VecDeque;
 
+use marks::mark;
 use raft::{Raft, RawNode, StateRole, eraftpb};
 use raftpb::{HardState, Message, MessageType, Snapshot, convert};
 
@@ -155,6 +156,7 @@ impl Writes {
         let is_rewritten = self.pending.iter().any(is_rewritten);
         let last = last?;
         if is_rewritten {
+            mark!("durable entry is overwritten by a pending write");
             self.unreported_entry = last_entry;
             return None;
         }

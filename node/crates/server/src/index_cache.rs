@@ -30,6 +30,7 @@ mod files;
 use std::time::Instant;
 
 use backend::Backend;
+use marks::Limit;
 use mvcc::{CacheError, CacheHeader};
 use parking_lot::Mutex;
 use platform::{RealRng, Rng as _};
@@ -39,7 +40,7 @@ use crate::config::Storage;
 use crate::state::State;
 
 /// A start replays this many records in about a tenth of a second.
-const LAG_MIN: u64 = 100_000;
+static LAG_MIN: Limit = Limit::new("server::LAG_MIN", 100_000);
 
 /// The cache is written again after one change for this many keys. Replaying a record takes about
 /// as long as loading that many.
@@ -176,7 +177,7 @@ impl Position {
         // A start replays records. Revisions miss the many puts of one transaction, and puts miss
         // deletions, so the larger number is the better estimate.
         let lag = revisions.max(mvcc.operations().puts - self.puts);
-        let is_near = lag < LAG_MIN || lag < mvcc.keys() as u64 / KEYS_PER_CHANGE;
+        let is_near = lag < LAG_MIN.get() || lag < mvcc.keys() as u64 / KEYS_PER_CHANGE;
         // Each start next to a cache in the first format reads all records.
         is_near
             && !self.header.is_old

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use apply::Applier;
 use backend::Committer;
+use marks::{Limit, mark};
 use membership::Membership;
 use parking_lot::Mutex;
 use platform::{Clock, Disk, RealRng, Rng as _};
@@ -67,7 +68,7 @@ use crate::state::{CurrentState, State};
 /// Bytes of applied entries that stay in memory although no active follower needs them. For a
 /// follower that was away for longer, entries are read from the files of the log, which is not
 /// slower. The limit is low because this is the largest part of the memory of an idle member.
-const LOG_BYTES_MAX: u64 = 2 << 20;
+static LOG_BYTES_MAX: Limit = Limit::new("server::LOG_BYTES_MAX", 2 << 20);
 
 /// A request for a read index without a response is sent again after this time (etcd
 /// `readIndexRetryTime`).
@@ -332,7 +333,7 @@ fn raft_node(
     config.election_ticks = raft.election_ticks;
     config.tick = raft.tick;
     config.pre_vote = raft.pre_vote;
-    config.log_bytes_max = LOG_BYTES_MAX;
+    config.log_bytes_max = LOG_BYTES_MAX.get();
     let tick_ms = raft.tick.as_millis().max(1);
     config.read_retry_ticks = (READ_RETRY_MS / tick_ms).max(1) as u32;
     config.read_timeout_ticks = (raft.request_timeout().as_millis() / tick_ms).max(1) as u32;
@@ -688,6 +689,7 @@ impl Loop {
     fn join(self, deadline: Instant) {
         let left = deadline.saturating_duration_since(Instant::now());
         if let Err(mpsc::RecvTimeoutError::Timeout) = self.ended.recv_timeout(left) {
+            mark!("stop leaves a loop whose disk hangs");
             tracing::error!(
                 thread = self.name,
                 "a thread does not stop because its disk does not respond; the process exits without it. All acknowledged writes are in the log"

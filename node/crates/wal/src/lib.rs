@@ -62,11 +62,12 @@ pub use write::Wal;
 
 use std::path::Path;
 
+use marks::Limit;
 use platform::Disk;
 
 /// Size at which a segment is full: the first save that begins beyond it is the last one in this
 /// segment. Also the space that is preallocated. The value is etcd's `SegmentSizeBytes`.
-pub(crate) const SEGMENT_BYTES: u64 = 64 * 1000 * 1000;
+pub(crate) static SEGMENT_BYTES: Limit = Limit::new("wal::SEGMENT_BYTES", 64 * 1000 * 1000);
 
 /// Returns whether `dir` holds a log: any file with the extension `.wal`, as in etcd's `wal.Exist`.
 pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, Error> {

@@ -39,6 +39,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use marks::mark;
 use platform::{Disk, DiskFile, OpenMode};
 use prost::Message;
 use raftpb::{Entry, HardState};
@@ -194,6 +195,7 @@ pub(crate) fn replay(
             kind::STATE => {
                 recovered.hard_state = decode_state(&decoder, record.data)?;
                 if replaced.state(&recovered.hard_state, after) {
+                    mark!("replay drops entries that a received snapshot replaced");
                     recovered.entries.clear();
                 }
             }
@@ -336,6 +338,7 @@ pub(crate) fn clear_after_tail(
     // Sync even if nothing was cut: the records just read may be only in the page cache, if the
     // previous process ended between a write and its sync.
     segment.file.sync_data().map_err(|source| {
+        mark!("sync of the log fails at a start");
         // After a failed fsync the kernel marks the pages as clean, and a sync at the next start
         // would succeed without writing them. Writing the same bytes again marks the pages as
         // dirty.
@@ -351,6 +354,7 @@ fn copy_segment(
     segment: &Segment,
     offset: u64,
 ) -> Result<Repair, Error> {
+    mark!("torn tail of the log is cut off");
     let copy = dir.join(format!("{}.broken", segment.name));
     let failed = |source| Error::io("write", &copy, source);
     let target = disk.open(&copy, OpenMode::Create).map_err(failed)?;

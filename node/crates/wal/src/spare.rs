@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use marks::mark;
 use parking_lot::Mutex;
 use platform::{Disk, DiskFile, OpenMode};
 
@@ -86,6 +87,7 @@ pub(crate) fn reserve_segment(
     // An existing file may hold records.
     let reserved = file.set_len(0).and_then(|()| file.allocate(0, bytes));
     if let Err(source) = reserved {
+        mark!("log segment cannot be preallocated");
         // Best effort: frees the space that was allocated.
         let _ = disk.remove_file(&path);
         return Err(failed(source));

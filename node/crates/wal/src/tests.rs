@@ -427,7 +427,10 @@ fn a_torn_tail_is_truncated_and_a_copy_kept() {
     let repair = recovered.repaired.expect("the torn tail was repaired");
     assert_eq!(repair.file, end);
     assert_eq!(disk.open(&end, OpenMode::Read).unwrap().len().unwrap(), repair.offset);
-    assert_eq!(disk.open(&repair.copy, OpenMode::Read).unwrap().len().unwrap(), SEGMENT_BYTES);
+    assert_eq!(
+        disk.open(&repair.copy, OpenMode::Read).unwrap().len().unwrap(),
+        SEGMENT_BYTES.get()
+    );
     wal.save(None, &[entry(2, 2, b"b")]).unwrap();
     wal.sync().unwrap();
     drop(wal);

@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use marks::mark;
 use parking_lot::Mutex;
 use platform::{Disk, DiskFile, OpenMode};
 use raftpb::{Entry, HardState};
@@ -92,7 +93,7 @@ impl Wal {
         platform::create_durable_dir(&*disk, dir)
             .map_err(|source| Error::io("create", dir, source))?;
         names::reject_foreign_files(&*disk, dir)?;
-        let (temporary, file) = reserve_segment(&*disk, dir, 0, SEGMENT_BYTES)?;
+        let (temporary, file) = reserve_segment(&*disk, dir, 0, SEGMENT_BYTES.get())?;
         let name = SegmentName { sequence: 0, index: 0 };
         let path = dir.join(name.to_string());
         let mut buffer = Vec::new();
@@ -129,7 +130,7 @@ impl Wal {
             disk,
             dir: dir.to_owned(),
             metadata,
-            segment_bytes: SEGMENT_BYTES,
+            segment_bytes: SEGMENT_BYTES.get(),
             no_sync: false,
             files: VecDeque::from([(name, file)]),
             spare: Arc::default(),
@@ -169,7 +170,7 @@ impl Wal {
             disk,
             dir: dir.to_owned(),
             metadata: recovered.metadata,
-            segment_bytes: SEGMENT_BYTES,
+            segment_bytes: SEGMENT_BYTES.get(),
             no_sync: false,
             files: open::into_files(tail.segments).collect(),
             spare: Arc::default(),
@@ -327,6 +328,7 @@ impl Wal {
         // Sync after each removal, so that after a power failure no later segment is missing
         // while an earlier one is still there.
         self.disk.sync_dir(&self.dir).map_err(|source| Error::io("sync", &self.dir, source))?;
+        mark!("old log segment is purged");
         self.index.lock().remove_before(name.sequence + 1);
         Ok(Some(file))
     }
@@ -463,6 +465,7 @@ impl Wal {
         operation: &'static str,
     ) -> Result<(), Error> {
         result.map_err(|source| {
+            mark!("log is truncated after a failed write or sync");
             let _ = self.tail().set_len(self.synced);
             let (name, _) = self.files.back().expect("a log has a tail");
             let path = self.dir.join(name.to_string());

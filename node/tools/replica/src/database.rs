@@ -113,8 +113,9 @@ impl Database {
 
     /// Returns whether the compaction has more steps.
     pub fn compaction_step(&mut self) -> Result<bool> {
-        Ok(self.mvcc.compaction_hash_step(HASH_STEP_RECORDS)?
-            || self.keys.compact_step(&mut self.writer, COMPACT_STEP_RECORDS)? != CompactStep::Idle)
+        Ok(self.mvcc.compaction_hash_step(HASH_STEP_RECORDS.size())?
+            || self.keys.compact_step(&mut self.writer, COMPACT_STEP_RECORDS.size())?
+                != CompactStep::Idle)
     }
 
     /// The size of the file.

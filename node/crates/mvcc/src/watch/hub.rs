@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::etcdserverpb as pb;
+use marks::mark;
 use parking_lot::{Mutex, MutexGuard};
 use pb::watch_create_request::FilterType;
 
@@ -279,6 +280,7 @@ impl WatchHub {
             hub.synced = Group::default();
             for (key, watcher) in &mut hub.watchers {
                 if watcher.state == WatcherState::Synced {
+                    mark!("snapshot makes a watcher unsynced");
                     watcher.filter.min_revision = watcher.filter.min_revision.max(has + 1);
                     watcher.state = WatcherState::Waiting;
                     hub.unsynced.insert((watcher.filter.min_revision, *key));
@@ -612,6 +614,7 @@ impl Hub {
             }
         }
         for key in full {
+            mark!("full queue makes a watcher unsynced");
             let watcher = self.watchers.get_mut(&key).expect("the watcher was found above");
             watcher.filter.min_revision = revision;
             self.synced.remove(&watcher.watched, key);

@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
+use marks::Limit;
 use parking_lot::Mutex;
 
 use super::Wake;
@@ -29,7 +30,7 @@ const RESPONSES_MAX: usize = 1024;
 const RESPONSES_PER_WATCHER: usize = 2;
 /// Maximum bytes of events. Streams share events, but a slow stream may be the last one to hold
 /// them. An empty queue accepts a single larger response.
-const QUEUE_BYTES_MAX: usize = 2 << 20;
+static QUEUE_BYTES_MAX: Limit = Limit::new("mvcc::QUEUE_BYTES_MAX", 2 << 20);
 /// An empty queue keeps room for this many responses, which is part of the fixed cost of a stream.
 const KEPT_RESPONSES: usize = 32;
 /// References to events are counted in steps of this number, so that few pushes change the budget.
@@ -63,6 +64,7 @@ struct State {
     /// Each with its part of `bytes`.
     responses: VecDeque<(Response, usize)>,
     bytes: usize,
+    bytes_max: usize,
     events: usize,
     /// Responses to requests of the client. They are always accepted.
     controls: usize,
@@ -114,6 +116,7 @@ impl Queue {
         let state = State {
             responses: VecDeque::new(),
             bytes: 0,
+            bytes_max: QUEUE_BYTES_MAX.size(),
             events: 0,
             controls: 0,
             watchers: 0,
@@ -142,7 +145,7 @@ impl Queue {
         };
         let is_full = !state.responses.is_empty()
             && (state.responses.len() >= state.responses_max()
-                || state.bytes + bytes > QUEUE_BYTES_MAX
+                || state.bytes + bytes > state.bytes_max
                 || bytes > 0 && state.charge.budget().is_exhausted());
         if is_full || state.flow == Flow::Shed {
             state.rejected = true;
@@ -207,7 +210,7 @@ impl Queue {
             state.turn = Turn::Waiting;
         }
         let has_space =
-            state.responses.len() <= responses_max / 2 && state.bytes <= QUEUE_BYTES_MAX / 2;
+            state.responses.len() <= responses_max / 2 && state.bytes <= state.bytes_max / 2;
         let unblock = state.rejected && has_space;
         if unblock {
             state.rejected = false;

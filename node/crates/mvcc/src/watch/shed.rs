@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use marks::mark;
+
 use super::event::{NO_WATCH_ID, Response};
 use super::group::WatcherKey;
 use super::hub::{Hub, StreamKey, WatchHub, WatcherState};
@@ -86,6 +88,7 @@ impl Hub {
             .filter_map(|(watch_id, first)| Some((*stream.watchers.get(&watch_id)?, first)))
             .collect();
         for (watcher, first) in watchers {
+            mark!("queued events of a stalled watcher are shed");
             self.rewind(watcher, first);
         }
     }

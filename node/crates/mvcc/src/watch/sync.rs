@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use backend::Bucket;
 use bytes::Bytes;
+use marks::{Limit, mark};
 
 use super::budget::Budget;
 use super::event::{Change, EVENT_BYTES, Event};
@@ -21,17 +22,17 @@ use crate::record::{self, RecordHead};
 use crate::{Error, Mvcc, RecordKey, Revision};
 
 /// Recommended `records_max` for [`Mvcc::sync_watchers`]: about 10 ms of reading.
-pub const SYNC_STEP_RECORDS: usize = 10_000;
+pub static SYNC_STEP_RECORDS: Limit = Limit::new("mvcc::SYNC_STEP_RECORDS", 10_000);
 
 /// Watchers in one step, as in etcd.
 const WATCHERS_MAX: usize = 512;
 /// Unsynced watchers examined to find them: some may be blocked by their queues.
 const CANDIDATES_MAX: usize = 4 * WATCHERS_MAX;
 /// Revisions in the batch of one watcher, as in etcd.
-const BATCH_REVISIONS_MAX: usize = 1000;
+static BATCH_REVISIONS_MAX: Limit = Limit::new("mvcc::BATCH_REVISIONS_MAX", 1000);
 /// Bytes in the batch of one watcher. A batch ends with a revision, so one transaction may exceed
 /// it.
-const BATCH_BYTES_MAX: usize = 1 << 20;
+static BATCH_BYTES_MAX: Limit = Limit::new("mvcc::BATCH_BYTES_MAX", 1 << 20);
 /// Memory of all events in one step.
 const STEP_BYTES_MAX: usize = 8 << 20;
 /// One step may use this share of the limit for all events, if that is less.
@@ -69,11 +70,12 @@ struct SharedEvents {
     budget: Arc<Budget>,
 }
 
-#[derive(Default)]
 struct Batch {
     events: Vec<Arc<Event>>,
     revisions: usize,
+    revisions_max: usize,
     bytes: usize,
+    bytes_max: usize,
     /// The revision of the last event.
     last: i64,
     /// Set when the batch is full: the revision at which the watcher continues next time.
@@ -172,7 +174,7 @@ impl Round {
             let watcher = hub.watchers.get_mut(&key).expect("the watcher was found above");
             watcher.state = WatcherState::Syncing;
             round.group.add(&watcher.watched, WatcherKey(round.chosen.len() as u64));
-            round.chosen.push(Chosen { key, filter: watcher.filter, batch: Batch::default() });
+            round.chosen.push(Chosen { key, filter: watcher.filter, batch: Batch::new() });
         }
         Some(round)
     }
@@ -261,6 +263,7 @@ impl Round {
                 continue;
             }
             if filter.min_revision < compacted {
+                mark!("compaction passes a watcher during its sync step");
                 if !hub.set_compacted(key, compacted, wakes) {
                     hub.set_blocked(key);
                 }
@@ -279,6 +282,7 @@ impl Round {
             if !batch.events.is_empty()
                 && !watcher.push(next - 1, batch.events.into_iter().collect(), wakes)
             {
+                mark!("full queue rejects the past events of a watcher");
                 hub.set_blocked(key);
                 continue;
             }
@@ -296,10 +300,23 @@ impl Round {
 const OPEN_CHECK_RECORDS: usize = 256;
 
 impl Batch {
+    fn new() -> Self {
+        Self {
+            events: Vec::new(),
+            revisions: 0,
+            revisions_max: BATCH_REVISIONS_MAX.size(),
+            bytes: 0,
+            bytes_max: BATCH_BYTES_MAX.size(),
+            last: 0,
+            resume: None,
+        }
+    }
+
     /// Whether a change at this revision still fits into the batch.
     fn has_space(&mut self, revision: i64) -> bool {
-        let full = self.revisions >= BATCH_REVISIONS_MAX || self.bytes >= BATCH_BYTES_MAX;
+        let full = self.revisions >= self.revisions_max || self.bytes >= self.bytes_max;
         if self.resume.is_none() && full && revision > self.last {
+            mark!("batch of past events is full");
             self.resume = Some(revision);
         }
         self.resume.is_none()

@@ -11,6 +11,7 @@ use std::time::Instant;
 use api::etcdserverpb as pb;
 use apply::{PermissionCheck, check};
 use bytes::Bytes;
+use marks::mark;
 use mvcc::{Listing, MeteredView, Mvcc, ReadView};
 use server::member::access::Credentials;
 use tokio::task::spawn_blocking;
@@ -26,7 +27,8 @@ use crate::status::Status;
 
 /// Reads with a larger result run on another thread, so that other clients and health checks do not
 /// wait. A serving thread reads this much in about a millisecond.
-const READ_INLINE_BYTES_MAX: usize = 1 << 20;
+static READ_INLINE_BYTES_MAX: marks::Limit =
+    marks::Limit::new("rpc::READ_INLINE_BYTES_MAX", 1 << 20);
 
 /// Transactions that may visit more keys run on another thread, for the same reason.
 const VISIT_INLINE_KEYS_MAX: usize = 10_000;
@@ -126,6 +128,7 @@ async fn read_permitted(
     let memory = &context.shared.memory;
     match short_read(memory, &state.mvcc, request) {
         Err(mvcc::Error::TooLarge) => {
+            mark!("large range moves to another thread");
             let mvcc = state.mvcc.clone();
             let request = request.clone();
             on_another_thread(memory, move |meter| {
@@ -149,7 +152,7 @@ fn short_read(
     if request.range_end.is_empty() && memory.has_room(Line::Reads) {
         return mvcc::range_request(mvcc, request);
     }
-    let meter = &ReadMeter::short(memory, READ_INLINE_BYTES_MAX);
+    let meter = &ReadMeter::short(memory, READ_INLINE_BYTES_MAX.size());
     mvcc::range_request(&MeteredView { view: mvcc, meter }, request)
 }
 
@@ -340,7 +343,7 @@ async fn read_only_txn(
         return on_another_thread(memory, read).await;
     }
     let result = mvcc.read_pinned(|view| {
-        let meter = &ReadMeter::short(memory, READ_INLINE_BYTES_MAX);
+        let meter = &ReadMeter::short(memory, READ_INLINE_BYTES_MAX.size());
         apply::read_only_txn(&MeteredView { view, meter }, &request)
     });
     if !matches!(result, Err(mvcc::Error::TooLarge)) {

@@ -33,6 +33,7 @@ use api::mvccpb::KeyValue;
 use apply::PermissionCheck;
 use auth::Identity;
 use bytes::Bytes;
+use marks::mark;
 use server::member::access::Credentials;
 use tokio::sync::oneshot;
 
@@ -235,6 +236,7 @@ impl Acquisition {
         if is_safe && new_value.is_none() {
             return Ok(true);
         }
+        mark!("lock call takes over an existing key");
         let rewrite = self.contender.rewrite(kv.mod_revision, new_value);
         let response = self.write(answer, rewrite).await?;
         if !response.succeeded {
@@ -306,6 +308,7 @@ impl Acquisition {
 
     /// The error for a key that was deleted during the wait. etcd has none for `Campaign`.
     fn expired(&self) -> Status {
+        mark!("key of a waiting lock call is deleted");
         let text = match self.contender.value {
             None => "mutex: session is expired",
             Some(_) => "election: session is expired",

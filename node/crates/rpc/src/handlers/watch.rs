@@ -15,6 +15,7 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::watch_request::RequestUnion;
 use bytes::Bytes;
 use failpoint::failpoint;
+use marks::mark;
 use mvcc::watch::{WatchStream, fragments};
 use server::member::access::Credentials;
 use tokio::sync::{Mutex, Notify};
@@ -212,6 +213,7 @@ async fn send_responses(
         let bytes = response.events_bytes(stream.mvcc().as_ref());
         let room = room.filter(|room| room.fits(bytes));
         let Some(room) = room.or_else(|| sender.try_room(bytes)) else {
+            mark!("watch stream waits for its client");
             stream.put_back(response);
             awaited = sender.room(bytes).await;
             if awaited.is_none() {

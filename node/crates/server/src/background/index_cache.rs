@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use marks::mark;
 use mvcc::{CacheError, Difference};
 
 use crate::member::Member;
@@ -93,6 +94,7 @@ fn report(member: &Member, difference: &Difference, took: Duration) {
             difference.contradictions
         ));
     } else if difference.stale.is_empty() {
+        mark!("key index is compared in the background");
         tracing::info!(?took, "compared the key index with the database");
     } else {
         tracing::error!(

@@ -249,7 +249,7 @@ async fn sync_watchers(member: Arc<Member>) {
     loop {
         let stepping = mvcc.clone();
         let step = move || {
-            while let SyncStep::More = stepping.sync_watchers(SYNC_STEP_RECORDS)? {}
+            while let SyncStep::More = stepping.sync_watchers(SYNC_STEP_RECORDS.size())? {}
             Ok::<(), mvcc::Error>(())
         };
         match tokio::task::spawn_blocking(step).await {

@@ -6,14 +6,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use marks::{Limit, mark};
+
 use crate::loops::committer::Cause;
 use crate::member::Member;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Less is not worth a copy, unless the quota is near.
-const GAIN_BYTES_MIN: u64 = 64 << 20;
-const GAIN_BYTES_MIN_NEAR_QUOTA: u64 = 1 << 20;
+static GAIN_BYTES_MIN: Limit = Limit::new("server::GAIN_BYTES_MIN", 64 << 20);
+static GAIN_BYTES_MIN_NEAR_QUOTA: Limit = Limit::new("server::GAIN_BYTES_MIN_NEAR_QUOTA", 1 << 20);
 
 /// For how long pages must stay free. New writes reuse them, so a store that is compacted regularly
 /// would get its size back after each copy. Whenever it does, the time is four times as long.
@@ -126,11 +128,11 @@ impl Policy {
         let file = sizes.file;
         let free = sizes.file.saturating_sub(sizes.in_use);
         let frees = |part: u64, min: u64| free >= (file / part).max(min);
-        let is_wasteful = frees(2, GAIN_BYTES_MIN)
-            || file >= self.quota / 5 * 4 && frees(5, GAIN_BYTES_MIN_NEAR_QUOTA);
+        let is_wasteful = frees(2, GAIN_BYTES_MIN.get())
+            || file >= self.quota / 5 * 4 && frees(5, GAIN_BYTES_MIN_NEAR_QUOTA.get());
         self.wasteful_since = is_wasteful.then(|| self.wasteful_since.unwrap_or(now));
         let has_waited = self.wasteful_since.is_some_and(|since| now >= since + self.patience);
-        let is_urgent = file >= self.quota && frees(20, GAIN_BYTES_MIN_NEAR_QUOTA);
+        let is_urgent = file >= self.quota && frees(20, GAIN_BYTES_MIN_NEAR_QUOTA.get());
         // A compaction would leave free pages in the copy, too.
         let may_begin = !is_compacting || file >= self.quota.saturating_add(self.quota / 10);
         (has_waited || is_urgent) && may_begin && now >= self.not_before
@@ -144,6 +146,7 @@ impl Policy {
             self.not_before = now + self.pause;
             return;
         }
+        mark!("automatic defragmentation shrinks the file");
         self.pause = Duration::ZERO;
         self.patience = match self.last_file.replace(before.file) {
             Some(last) if before.file >= last / 4 * 3 => (4 * self.patience).min(PATIENCE_MAX),

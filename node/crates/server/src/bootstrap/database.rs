@@ -2,14 +2,19 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use apply::quota::Quota;
 use backend::{Backend, Bucket, Committer, Writer};
 use bytes::Bytes;
+use marks::Limit;
 use platform::Disk;
 
 use crate::bootstrap::error::Error;
 use crate::config::{self, ANNOUNCED_VERSION, AuthToken, Config};
+
+/// How often the remaining time of long leases is checkpointed, if that is enabled.
+static LEASE_CHECKPOINT_SECONDS: Limit = Limit::new("server::LEASE_CHECKPOINT_SECONDS", 300);
 
 /// Opens the database at the start. The pages of a large one are not checked yet.
 pub(super) fn open_backend(
@@ -57,7 +62,7 @@ pub(crate) fn apply_config(config: &Config) -> Result<apply::Config, Error> {
             checkpoint_interval: config
                 .features
                 .lease_checkpoint
-                .then_some(lease::CHECKPOINT_INTERVAL),
+                .then_some(Duration::from_secs(LEASE_CHECKPOINT_SECONDS.get())),
         },
         auth: auth::Config {
             simple_token_ttl: matches!(config.auth.auth_token, AuthToken::Simple)

@@ -27,6 +27,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
 use backend::{Bucket, Committer, Leaves, View, Writer};
+use marks::{Limit, mark};
 use mvcc::{Arrived, CacheHeader, Difference, IndexPart, Indexed, RecordKey};
 use platform::Disk;
 
@@ -42,7 +43,7 @@ const THREADS_MAX: usize = 16;
 
 /// Up to this many bytes in use, the start compares an index from the cache with the records, which
 /// takes a few tenths of a second at most. A larger database is compared while the member serves.
-const COMPARED_BYTES_MAX: u64 = 256 << 20;
+static COMPARED_BYTES_MAX: Limit = Limit::new("server::COMPARED_BYTES_MAX", 256 << 20);
 
 /// Also returns the cache, if that was used. The pages are then checked later, unless the file is
 /// near its limit. Nothing may have been committed since the database was opened.
@@ -56,12 +57,14 @@ pub(super) fn load(
     let files = Files::new(disk.clone(), config.storage.clone());
     let backend = committer.backend();
     // Before the repair, whose commits would change the times of the files.
-    let compares = backend.size_in_use_bytes() <= COMPARED_BYTES_MAX || files.is_database_touched();
+    let compares =
+        backend.size_in_use_bytes() <= COMPARED_BYTES_MAX.get() || files.is_database_touched();
     // Before any index is built: one from the records would take stale records for live keys.
     stale_records::repair_with_old_cache(&files, writer, committer)?;
     if index_cache::is_wanted(&config.storage, &backend) {
         match from_cache(&files, committer, compares) {
             Ok((indexed, header, stale)) => {
+                mark!("key index is loaded from its cache");
                 stale_records::delete(&stale, writer, committer)?;
                 let took = began.elapsed();
                 tracing::info!(
@@ -101,7 +104,10 @@ fn from_cache(
         .lineage_in(files.open_lineage()?)
         .ok_or("another program or a snapshot has changed the database, or the power has failed")?;
     let loaded = Indexed::from_cache(backend.clone(), lineage.id, &mut file);
-    let (indexed, header) = loaded.map_err(|error| error.to_string())?;
+    let (indexed, header) = loaded.map_err(|error| {
+        mark!("index cache of the right lineage cannot be loaded");
+        error.to_string()
+    })?;
     let mut difference = Difference::default();
     if compares {
         let step = "comparing the records with the cache";
@@ -128,7 +134,7 @@ pub(super) fn rebuild(committer: &mut Committer, arrived: Arrived) -> Result<Ind
     // First, because it reads the file in its order, which is much faster on a cold disk.
     check_pages(committer, &arrived.leaves)?;
     let has_arrived = arrived.leaves.count() > 0;
-    let is_large = backend.size_bytes() >= LARGE_BYTES;
+    let is_large = backend.size_bytes() >= LARGE_BYTES.get();
     let indexed = with_progress("indexing keys", &backend, |read| match (has_arrived, is_large) {
         (true, _) => arrived.index(backend.clone(), read),
         (false, true) => Indexed::of_parts(backend.clone(), on_all_cores(&backend.view(), read)?),
@@ -154,6 +160,7 @@ fn check_pages(committer: &mut Committer, arrived: &Arc<Leaves>) -> Result<(), E
 }
 
 fn on_all_cores(view: &View, read_bytes: &AtomicU64) -> Result<Vec<IndexPart>, mvcc::Error> {
+    mark!("key index is built on all cores");
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let keys = view.split_keys(Bucket::Key, cores.min(THREADS_MAX))?;
     let read = |part: usize| {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use apply::Applier;
 use backend::{Backend, Committer, Writer};
+use marks::mark;
 use membership::Membership;
 use mvcc::{Arrived, Indexed};
 use platform::Disk;
@@ -50,6 +51,7 @@ pub(super) fn adopt_received_database(
         true
     };
     if behind {
+        mark!("restart installs a received database");
         tracing::info!(snapshot_index = index, "Recovering from snapshot backend");
         open_received(disk, config, &received, Arrived::default(), index)?;
         install_database(disk, config, &received)?;

@@ -5,10 +5,11 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use backend::Backend;
+use marks::Limit;
 use parking_lot::Mutex;
 
 /// A smaller database is read within a tenth of a second, and without further threads.
-pub(super) const LARGE_BYTES: u64 = 64 << 20;
+pub(super) static LARGE_BYTES: Limit = Limit::new("server::LARGE_BYTES", 64 << 20);
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -33,7 +34,7 @@ pub(super) fn with_progress<T>(
 ) -> T {
     let read = &AtomicU64::new(0);
     let total_bytes = backend.size_in_use_bytes().max(1);
-    if total_bytes < LARGE_BYTES {
+    if total_bytes < LARGE_BYTES.get() {
         return work(read);
     }
     std::thread::scope(|scope| {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use apply::Applier;
 use jiff::Timestamp;
+use marks::mark;
 use membership::{Cluster, History, Membership};
 use platform::Disk;
 use raftnode::Recovered;
@@ -59,6 +60,7 @@ pub(super) fn restart(
         && on_disk.hard_state == HardState::default()
         && let Some(membership) = unfinished_bootstrap(config, id, cluster_id)?
     {
+        mark!("interrupted first start is repeated");
         tracing::info!("the first start was interrupted before its log was written; repeating it");
         let recovered = write_bootstrap(&mut wal, &membership)?;
         let cluster = Arc::new(Cluster::new(membership));
@@ -137,6 +139,7 @@ pub(super) fn restart(
     // The database is open and contains the last snapshot. Others were received, and the process
     // ended before raft decided.
     for name in snapshotter.release_databases(u64::MAX)? {
+        mark!("restart removes a received database");
         tracing::info!(name, "removed a received database that was not installed");
     }
     Ok(Bootstrapped {

@@ -27,6 +27,7 @@ use std::time::{Duration, Instant};
 
 use apply::Response;
 use failpoint::failpoint;
+use marks::{Limit, mark};
 use platform::Clock;
 use raftnode::ConfResult;
 use raftpb::{Entry, Snapshot};
@@ -47,7 +48,7 @@ use crate::state::progress::RaftProgress;
 /// After this number of entries the applied index and the responses are published, also within a
 /// batch. After a restart one batch may contain the whole log, and raft must see that entries are
 /// being applied.
-const ENTRIES_PER_PUBLISH: usize = 1000;
+static ENTRIES_PER_PUBLISH: Limit = Limit::new("server::ENTRIES_PER_PUBLISH", 1000);
 
 /// While the database accepts no changes, the applier checks this often whether it must stop.
 const ROOM_POLL: Duration = Duration::from_millis(100);
@@ -130,7 +131,7 @@ impl ApplierLoop {
 
     /// Applies a batch. The results of its last part are not published yet.
     fn apply_all(&mut self, entries: &[Entry], inbox: &ApplierInbox) -> Result<Flow, String> {
-        for (number, part) in entries.chunks(ENTRIES_PER_PUBLISH).enumerate() {
+        for (number, part) in entries.chunks(ENTRIES_PER_PUBLISH.size()).enumerate() {
             if number > 0 {
                 self.publish();
             }
@@ -144,10 +145,12 @@ impl ApplierLoop {
     /// Waits while the database accepts no changes, because its disk is full, hangs, or is slower
     /// than that of the log. Raft does not wait for this.
     fn wait_for_room(&mut self, inbox: &ApplierInbox) -> Flow {
+        mark!("applier waits for the committer");
         // The responses of applied entries need not wait.
         self.publish();
         while !self.applier.backend().wait_for_room(ROOM_POLL) {
             if inbox.is_stopping() {
+                mark!("stop ends the wait of the applier for the committer");
                 return Flow::Stop;
             }
         }

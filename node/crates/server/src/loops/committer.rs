@@ -15,6 +15,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use backend::{Backend, Committer};
+use marks::mark;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
@@ -313,6 +314,7 @@ fn run(
     loop {
         match page_check.try_recv() {
             Ok(Ok(free)) => {
+                mark!("deferred page check finishes");
                 committer.add_free(free);
                 tracing::info!("checked all pages of the database");
             }
@@ -375,6 +377,7 @@ fn run(
                         );
                     }
                     if control.progress.lock().failure.take().is_some() {
+                        mark!("commit succeeds after a failed one");
                         tracing::info!("the database can be written again");
                     }
                     committed = true;

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use failpoint::failpoint;
+use marks::mark;
 use raftnode::{
     DropReason, Effects, Fetch, Inputs, Payload, Proposal, RaftNode, ReadFailure, Refusal, Role,
     Stop,
@@ -253,6 +254,7 @@ impl RaftLoop {
             self.progress.set_soft_state(soft);
             self.pinned.set_leader(soft.role == Role::Leader);
             if soft.leader.is_some() && !held.proposals.is_empty() {
+                mark!("held proposals are released to a new leader");
                 self.inbox.submit(held.take(), None);
             }
         }
@@ -292,6 +294,7 @@ impl RaftLoop {
         }
         while let Some(job) = overflow.pop_front() {
             if let Err(job) = self.applier.try_push(job) {
+                mark!("queue of the applier is full");
                 overflow.push_front(job);
                 break;
             }

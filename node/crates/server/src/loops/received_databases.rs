@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use apply::Applier;
 use backend::Committer;
+use marks::mark;
 use mvcc::Arriving;
 use parking_lot::Mutex;
 use platform::Disk;
@@ -167,6 +168,7 @@ impl ReceivedDatabases {
         if undecided.remove(&index).is_none() {
             return;
         }
+        mark!("raft ignores a received snapshot");
         match self.snapshotter.remove_database(index) {
             Ok(()) => {
                 tracing::info!(index, "removed the database of a snapshot that is not needed")

@@ -19,6 +19,7 @@ use backend::Backend;
 /// A committed state of the database. Its pages are not reused until this value is dropped.
 pub use backend::Snapshot as Pinned;
 use failpoint::failpoint;
+use marks::mark;
 use membership::Membership;
 use parking_lot::Mutex;
 use raftpb::{MemberId, Snapshot, SnapshotMetadata};
@@ -186,6 +187,9 @@ impl Snapshots {
         self.last = database.applied().index;
         let keep_after = self.hold.needed_after().unwrap_or(u64::MAX).min(self.last);
         self.holds_segments = keep_after < self.last;
+        if self.holds_segments {
+            mark!("snapshot keeps the log for a follower that catches up");
+        }
         let for_followers = self.last.saturating_sub(self.config.snapshot_catchup_entries);
         let compact_to = for_followers.min(keep_after).max(FIRST_INDEX);
         let own = OwnSnapshot { snapshot, keep_after, compact_to };

@@ -208,7 +208,7 @@ fn promise_02_raft_never_waits_for_the_applier() {
     // The applier does not run, but entries are still committed.
     shared.progress.set_applied(1);
     let mut proposed = 0;
-    while shared.progress.committed() <= 1 + UNAPPLIED_MAX {
+    while shared.progress.committed() <= 1 + UNAPPLIED_MAX.get() {
         assert_eq!(shared.progress.admit_proposal(), Ok(()), "at {}", shared.progress.committed());
         let goal = shared.progress.committed() + EACH;
         let batch =
@@ -217,7 +217,11 @@ fn promise_02_raft_never_waits_for_the_applier() {
         proposed += EACH;
         until("the commit of a batch", || shared.progress.committed() >= goal);
     }
-    assert_eq!(applier.len(), JOBS_MAX, "the queue is full, and the raft loop keeps the rest");
+    assert_eq!(
+        applier.len(),
+        JOBS_MAX.size(),
+        "the queue is full, and the raft loop keeps the rest"
+    );
     assert_eq!(shared.progress.admit_proposal(), Err(api::Error::TooManyRequests));
     assert_eq!(shared.progress.admit_priority_proposal(), Ok(()));
 

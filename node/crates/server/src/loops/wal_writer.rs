@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use failpoint::failpoint;
+use marks::mark;
 use raftnode::Persist;
 use raftpb::Snapshot;
 use snap::Snapshotter;
@@ -143,7 +144,9 @@ impl WalWriter {
                     must_sync = true;
                 }
                 // A received snapshot has overtaken it, and etcd starts from the last record.
-                WalJob::Snapshot(own) if self.wal.has_snapshot_after(own.snapshot.index()) => {}
+                WalJob::Snapshot(own) if self.wal.has_snapshot_after(own.snapshot.index()) => {
+                    mark!("received snapshot overtakes an own snapshot");
+                }
                 WalJob::Snapshot(own) => {
                     let index = own.snapshot.index();
                     self.save_commit(index)?;

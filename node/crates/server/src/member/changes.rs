@@ -20,6 +20,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use marks::mark;
 use membership::{Member as MemberInfo, json};
 use quorum::Rule;
 use raftnode::{MemberStatus, Replication, Status};
@@ -233,6 +234,7 @@ impl Member {
             match result {
                 // Nothing was appended, so the change can be sent to the new leader.
                 Err(api::Error::NotLeader) if Instant::now() + RETRY_PAUSE < deadline => {
+                    mark!("membership change is retried at another leader");
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 Err(api::Error::NotLeader) => return Err(self.timeout_reason(began)),

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb as pb;
 use failpoint::failpoint;
 use lease::{LeaseId, Renewal, WaitEnd};
+use marks::mark;
 
 use crate::loops::raft_client::RaftClient;
 use crate::member::Member;
@@ -71,6 +72,7 @@ impl Member {
                     return Ok(seconds);
                 }
                 Renewal::Expired => {
+                    mark!("renewal finds its lease expired");
                     let (sender, receiver) = tokio::sync::oneshot::channel();
                     let wait = Box::new(move |end| {
                         let _ = sender.send(end);
@@ -85,6 +87,7 @@ impl Member {
                     };
                 }
                 Renewal::ClearCheckpoint => {
+                    mark!("renewal clears the checkpoint of its lease");
                     let checkpoint = pb::LeaseCheckpointRequest {
                         checkpoints: vec![pb::LeaseCheckpoint { id: id.0, remaining_ttl: 0 }],
                     };

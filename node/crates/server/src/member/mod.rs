@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb as pb;
 use apply::quota::Quota;
 use backend::Backend;
+use marks::mark;
 use platform::Clock;
 use raftpb::MemberId;
 use tokio::sync::watch;
@@ -413,6 +414,7 @@ impl Member {
             Ok(()) => return true,
             Err(pauses) => pauses,
         };
+        mark!("leader confirms its leadership after a pause");
         let leads = raft_client.linearizable_read().await.is_ok() && self.progress.is_leader();
         if leads {
             self.progress.confirm_leadership(pauses);

@@ -15,6 +15,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use marks::mark;
 use membership::{Member as MemberInfo, Membership};
 use raftpb::MemberId;
 
@@ -56,6 +57,7 @@ pub async fn wait(member: &Member) -> Option<String> {
     if tokio::time::timeout(QUIET_WAIT, &mut done).await.is_ok() {
         return None;
     }
+    mark!("removed member stays for its vote");
     let missing = || {
         let members = member.state.get().cluster.get();
         let known = member.lifecycle.removal_known().borrow().clone();

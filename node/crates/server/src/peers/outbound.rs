@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use marks::Limit;
 use rafthttp::{BoxFuture, Handle, SnapshotSource};
 use raftpb::{MemberId, Message, MessageType};
 
@@ -16,7 +17,7 @@ use crate::loops::snapshots::{Pinned, PinnedSnapshots};
 use crate::metrics::stats::Stats;
 
 /// The size of the chunks in which a database is sent.
-const SNAPSHOT_CHUNK_BYTES: usize = 256 * 1024;
+static SNAPSHOT_CHUNK_BYTES: Limit = Limit::new("server::SNAPSHOT_CHUNK_BYTES", 256 * 1024);
 
 /// Passes messages from the raft loop to the transport.
 pub(crate) struct RaftOutbound {
@@ -129,7 +130,7 @@ impl SnapshotSource for DatabaseSource {
             let snapshot = self.snapshot.clone();
             let offset = self.sent;
             let read = self.runtime.spawn_blocking(move || {
-                let mut chunk = vec![0; SNAPSHOT_CHUNK_BYTES];
+                let mut chunk = vec![0; SNAPSHOT_CHUNK_BYTES.size()];
                 let read = snapshot.read_at(offset, &mut chunk).map_err(io::Error::other)?;
                 chunk.truncate(read);
                 Ok::<Vec<u8>, io::Error>(chunk)

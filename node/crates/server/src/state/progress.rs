@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use marks::{Limit, mark};
 use parking_lot::{Mutex, RwLock};
 use raftnode::{Role, SoftState, Status};
 use raftpb::MemberId;
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 
 /// Committed entries that are not applied yet. With more of them, new proposals are rejected (etcd
 /// `maxGapBetweenApplyAndCommitIndex`).
-pub(crate) const UNAPPLIED_MAX: u64 = 5000;
+pub(crate) static UNAPPLIED_MAX: Limit = Limit::new("server::UNAPPLIED_MAX", 5000);
 
 /// The same limit in bytes. A leader reaches its own limit first, except for entries that earlier
 /// leaders appended.
@@ -151,17 +152,18 @@ impl RaftProgress {
 
     /// Rejects a new proposal if the applier is too far behind.
     pub(crate) fn admit_proposal(&self) -> Result<(), api::Error> {
-        self.admit_within(UNAPPLIED_MAX)
+        self.admit_within(UNAPPLIED_MAX.get())
     }
 
     /// The same for a proposal with priority, which may follow twice as many entries, as in etcd.
     pub(crate) fn admit_priority_proposal(&self) -> Result<(), api::Error> {
-        self.admit_within(2 * UNAPPLIED_MAX)
+        self.admit_within(2 * UNAPPLIED_MAX.get())
     }
 
     fn admit_within(&self, unapplied_max: u64) -> Result<(), api::Error> {
         let is_behind = self.committed() > self.applied() + unapplied_max;
         if is_behind || self.is_overloaded() {
+            mark!("proposal is rejected because the applier is behind");
             return Err(api::Error::TooManyRequests);
         }
         Ok(())

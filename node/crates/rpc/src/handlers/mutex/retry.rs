@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use api::Code;
+use marks::mark;
 
 use crate::context::Context;
 use crate::status::Status;
@@ -23,6 +24,7 @@ pub(crate) async fn retry<T, F: Future<Output = Result<T, Status>>>(
             Err(status) if is_transient(&status) => status,
             result => return result,
         };
+        mark!("step of a lock is retried");
         tokio::time::sleep(RETRY_PAUSE).await;
         let has_leader = match deadline {
             Some(deadline) => {

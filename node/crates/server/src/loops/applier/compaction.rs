@@ -120,7 +120,7 @@ impl Compaction {
             // member.
             let _guard = lifecycle.guard("the hash of a compaction");
             loop {
-                match mvcc.compaction_hash_step(HASH_STEP_RECORDS) {
+                match mvcc.compaction_hash_step(HASH_STEP_RECORDS.size()) {
                     Ok(true) => {}
                     // The hash of the next compaction must wait until this one has deleted its
                     // records.
@@ -194,7 +194,7 @@ impl CompactionPace {
     fn budget(&self, now: Instant) -> Option<usize> {
         self.pause_left(now)
             .is_none()
-            .then(|| COMPACT_STEP_RECORDS.min(self.batch_limit - self.deleted))
+            .then(|| COMPACT_STEP_RECORDS.size().min(self.batch_limit - self.deleted))
     }
 
     pub(super) fn pause_left(&self, now: Instant) -> Option<Duration> {
@@ -224,10 +224,11 @@ mod tests {
     #[test]
     fn a_compaction_pauses_after_each_batch() {
         let pause = Duration::from_millis(10);
-        let mut pace = CompactionPace::new(COMPACT_STEP_RECORDS + 44, pause);
+        let step = COMPACT_STEP_RECORDS.size();
+        let mut pace = CompactionPace::new(step + 44, pause);
         let now = Instant::now();
-        assert_eq!(pace.budget(now), Some(COMPACT_STEP_RECORDS));
-        pace.count(COMPACT_STEP_RECORDS, now);
+        assert_eq!(pace.budget(now), Some(step));
+        pace.count(step, now);
         assert_eq!(pace.budget(now), Some(44));
         pace.count(0, now);
         assert_eq!(pace.budget(now), Some(44));
@@ -235,10 +236,10 @@ mod tests {
         assert_eq!(pace.budget(now), None);
         assert_eq!(pace.budget(now + pause / 2), None);
         assert_eq!(pace.pause_left(now + pause / 2), Some(pause / 2));
-        assert_eq!(pace.budget(now + pause), Some(COMPACT_STEP_RECORDS));
-        pace.count(COMPACT_STEP_RECORDS + 44, now + pause);
+        assert_eq!(pace.budget(now + pause), Some(step));
+        pace.count(step + 44, now + pause);
         pace.finished();
-        assert_eq!(pace.budget(now + pause), Some(COMPACT_STEP_RECORDS));
+        assert_eq!(pace.budget(now + pause), Some(step));
     }
 
     #[test]

@@ -2,12 +2,13 @@
 
 use std::collections::VecDeque;
 
+use marks::Limit;
 use raftpb::{Entry, Snapshot};
 
 use crate::loops::inbox::Inbox;
 
 /// Queued jobs of the applier. With more of them, the raft loop keeps the rest in its own queue.
-pub(in crate::loops) const JOBS_MAX: usize = 1024;
+pub(in crate::loops) static JOBS_MAX: Limit = Limit::new("server::JOBS_MAX", 1024);
 
 /// Work for the applier, in this order.
 #[derive(Debug)]
@@ -32,7 +33,7 @@ pub(crate) type ApplierInbox = Inbox<VecDeque<Job>>;
 impl ApplierInbox {
     /// Queues a job, or returns it if the queue is full. Only the raft loop calls this.
     pub(crate) fn try_push(&self, job: Job) -> Result<(), Job> {
-        if self.len() >= JOBS_MAX {
+        if self.len() >= JOBS_MAX.size() {
             return Err(job);
         }
         self.change(|jobs| jobs.push_back(job));

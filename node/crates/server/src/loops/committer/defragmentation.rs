@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use backend::{Committer, Defragmented};
+use marks::mark;
 use tokio::sync::oneshot;
 
 use super::Control;
@@ -58,6 +59,7 @@ impl<'a> Defragmentation<'a> {
         let is_unwanted =
             |request: &Request| request.done.is_closed() || self.control.defragment.any();
         if self.is(Cause::Automatic) && self.requests.iter().all(is_unwanted) {
+            mark!("automatic defragmentation is cancelled");
             committer.cancel_defragment();
             self.replace(Vec::new());
         }
@@ -91,6 +93,7 @@ impl<'a> Defragmentation<'a> {
     /// Ends a running defragmentation with this error.
     pub(super) fn fail(&mut self, committer: &mut Committer, error: &backend::Error) {
         if !self.requests.is_empty() {
+            mark!("failed commit ends a defragmentation");
             committer.cancel_defragment();
             self.finish(&Err(error.to_string()));
         }
