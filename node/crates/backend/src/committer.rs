@@ -12,8 +12,8 @@ use crate::shared::Shared;
 use crate::store::Store;
 use crate::walk::{FreePages, PageCheck};
 
-/// The only committer of a database. In production, a thread loops over [`Committer::wait`] and
-/// [`Committer::commit`]; the simulation calls both inline.
+/// The only committer of a database. A thread loops over [`Committer::wait`] and
+/// [`Committer::commit`].
 #[derive(Debug)]
 pub struct Committer {
     pub(crate) shared: Arc<Shared>,

@@ -310,7 +310,7 @@ impl Storage {
     /// An automatic defragmentation may increase the part in use up to this. Nearer to the quota, the
     /// room for writes must not shrink.
     #[must_use]
-    pub fn reclaimed_bytes_max(&self) -> u64 {
+    pub(crate) fn reclaimed_bytes_max(&self) -> u64 {
         self.quota_bytes.map_or(u64::MAX, |quota| quota / 5 * 4)
     }
 

@@ -35,7 +35,7 @@ use mvcc::{CacheError, CacheHeader};
 use parking_lot::Mutex;
 use platform::{RealRng, Rng as _};
 
-pub use self::files::Files;
+pub(crate) use self::files::Files;
 use crate::config::Storage;
 use crate::state::State;
 
@@ -54,8 +54,8 @@ pub struct LoadedCache {
     pub(crate) is_compared: bool,
 }
 
-/// Writes the cache of a running member. The simulation uses it, too.
-pub struct IndexCache {
+/// Writes the cache of a running member.
+pub(crate) struct IndexCache {
     files: Files,
     /// The lineage of the cache that the start has used without a comparison with the records.
     pub(crate) uncompared: Option<u64>,
@@ -77,7 +77,7 @@ pub(crate) fn is_wanted(config: &Storage, backend: &Backend) -> bool {
 
 impl IndexCache {
     /// Touches no file yet.
-    pub fn new(files: Files, loaded: Option<LoadedCache>) -> IndexCache {
+    pub(crate) fn new(files: Files, loaded: Option<LoadedCache>) -> IndexCache {
         let uncompared = loaded.filter(|loaded| !loaded.is_compared);
         let written = loaded.map(|loaded| Position { header: loaded.header, puts: 0 });
         IndexCache {
@@ -95,7 +95,7 @@ impl IndexCache {
 
     /// Writes the cache if a start would otherwise be much slower, or if it has keys that a
     /// compaction has removed. Removes it if it is wrong or not wanted.
-    pub fn update(&self, state: &State) -> Result<(), CacheError> {
+    pub(crate) fn update(&self, state: &State) -> Result<(), CacheError> {
         // Held to the end: the background task and the stop of the member both call this, and would
         // write the same `index.tmp`.
         let mut written = self.written.lock();
@@ -148,7 +148,7 @@ impl IndexCache {
     }
 
     /// Removes the files that the start has not used, and that of an interrupted write.
-    pub fn clean_up(&self, backend: &Backend) {
+    pub(crate) fn clean_up(&self, backend: &Backend) {
         match *self.written.lock() {
             Some(_) => self.files.remove_unfinished(),
             None => self.discard(backend),

@@ -29,7 +29,7 @@
 pub mod background;
 pub mod bootstrap;
 pub mod config;
-pub mod index_cache;
+mod index_cache;
 mod log_window;
 pub mod loops;
 pub mod member;
@@ -47,4 +47,3 @@ pub use member::{Member, from_mvcc};
 pub use platform::give_way;
 pub use quorum::TEST_DISKS_METADATA;
 pub use rafthttp::logging_slow_transfer;
-pub use state::State;

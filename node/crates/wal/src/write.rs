@@ -189,7 +189,7 @@ impl Wal {
         Ok((wal, recovered))
     }
 
-    /// Sets a segment size other than [`SEGMENT_BYTES`], for small disks and for tests.
+    /// Sets a segment size other than [`SEGMENT_BYTES`], for tests.
     pub fn set_segment_bytes(&mut self, bytes: u64) {
         self.segment_bytes = bytes;
     }

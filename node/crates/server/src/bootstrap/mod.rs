@@ -10,8 +10,7 @@
 //!          ▶ WAL after the last snapshot ▶ database ▶ index ▶ members, corrected by the log
 //! ```
 //!
-//! This module uses no sockets, and threads only for a large database; the simulation starts its
-//! members with it, too.
+//! This module uses no sockets, and threads only for a large database.
 
 mod bootstrapped;
 mod database;

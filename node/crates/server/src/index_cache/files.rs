@@ -25,14 +25,14 @@ const DISK_FREE_BYTES_MIN: u64 = 256 << 20;
 const COMMIT_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The files of one member.
-pub struct Files {
+pub(crate) struct Files {
     disk: Arc<dyn Disk>,
     pub(super) config: Storage,
 }
 
 impl Files {
     /// Opens nothing yet.
-    pub fn new(disk: Arc<dyn Disk>, config: Storage) -> Files {
+    pub(crate) fn new(disk: Arc<dyn Disk>, config: Storage) -> Files {
         Files { disk, config }
     }
 

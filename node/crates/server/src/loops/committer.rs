@@ -231,7 +231,7 @@ impl Drop for Guard {
     }
 }
 
-pub struct CommitterThread {
+pub(crate) struct CommitterThread {
     control: Arc<Control>,
     interval: Duration,
     fatal: Arc<dyn Fn(String) + Send + Sync>,
@@ -240,7 +240,7 @@ pub struct CommitterThread {
 
 impl CommitterThread {
     /// Starts the thread. `fatal` stops the member.
-    pub fn start(
+    pub(crate) fn start(
         committer: Committer,
         control: Arc<Control>,
         interval: Duration,
@@ -257,7 +257,7 @@ impl CommitterThread {
     }
 
     /// Starts the thread again with another database. It must have been stopped.
-    pub fn restart(&mut self, committer: Committer) {
+    pub(crate) fn restart(&mut self, committer: Committer) {
         self.control.stop.store(false, Ordering::Relaxed);
         *self.control.progress.lock() = Progress::default();
         let control = self.control.clone();
@@ -276,7 +276,7 @@ impl CommitterThread {
 
     /// Stops the thread after a last commit. If that fails, its entries are still in the log, and
     /// the next start applies them again.
-    pub fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         self.control.stop.store(true, Ordering::Relaxed);
         self.control.wake();
         *self.control.backend.lock() = None;

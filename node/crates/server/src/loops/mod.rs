@@ -30,11 +30,11 @@ pub(crate) mod lifecycle;
 pub(crate) mod log_hold;
 pub(crate) mod raft_client;
 pub(crate) mod raft_inbox;
-pub mod raft_loop;
-pub mod received_databases;
-pub mod snapshot_writer;
+pub(crate) mod raft_loop;
+pub(crate) mod received_databases;
+pub(crate) mod snapshot_writer;
 pub mod snapshots;
 #[cfg(test)]
 mod tests;
 mod wal_activity;
-pub mod wal_writer;
+pub(crate) mod wal_writer;

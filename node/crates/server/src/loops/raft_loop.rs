@@ -44,20 +44,20 @@ const APPLIER_RETRY: Duration = Duration::from_millis(1);
 
 /// Returns the ticks that are due when the loop is `late` for its next tick. After a long pause of
 /// the process they are limited to one election timeout.
-pub fn ticks_due(late: Duration, tick: Duration, election_ticks: u32) -> u32 {
+fn ticks_due(late: Duration, tick: Duration, election_ticks: u32) -> u32 {
     let missed = late.as_nanos() / tick.as_nanos().max(1);
     u32::try_from(missed).unwrap_or(u32::MAX).saturating_add(1).min(election_ticks)
 }
 
 /// Sends raft messages to the peers, without waiting.
-pub trait Outbound: Send {
+pub(crate) trait Outbound: Send {
     fn send(&mut self, messages: Vec<Message>);
     /// Sends a MsgSnap, followed by the database.
     fn send_snapshot(&mut self, message: Message);
 }
 
 /// Work that takes too long for the raft loop. The results return through its inbox.
-pub trait BackgroundWork: Send {
+pub(crate) trait BackgroundWork: Send {
     /// Creates a snapshot for this peer.
     fn make_snapshot(&self, peer: MemberId);
     /// Reads entries from the WAL.
@@ -66,7 +66,7 @@ pub trait BackgroundWork: Send {
     fn snapshot_ignored(&self, index: u64);
 }
 
-pub struct RaftLoop {
+pub(crate) struct RaftLoop {
     pub node: RaftNode,
     pub(crate) inbox: Arc<RaftInbox>,
     pub wal: Arc<WalInbox>,
@@ -130,7 +130,7 @@ impl RaftLoop {
     ///
     /// The leader's heartbeats wake a follower once per tick anyway. While they arrive, a follower
     /// therefore ticks with the first input after a tick is due, and its timer is one tick later.
-    pub async fn run(mut self, mut timer: Timer) {
+    pub(crate) async fn run(mut self, mut timer: Timer) {
         let mut inputs = Inputs::default();
         let mut kept = Kept::default();
         let mut next_tick = Instant::now() + self.tick;

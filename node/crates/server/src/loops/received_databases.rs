@@ -43,7 +43,7 @@ const FREE_CHECK_BYTES: u64 = 16 << 20;
 
 /// Why a received database was rejected.
 #[derive(Debug, thiserror::Error)]
-pub enum Rejected {
+pub(crate) enum Rejected {
     #[error(
         "it has more than {max} bytes; if the leader's database is this large, raise --quota-backend-bytes of this member to the leader's value"
     )]
@@ -63,13 +63,13 @@ pub enum Rejected {
 }
 
 /// A database that is being received. Dropping it removes the file.
-pub struct Incoming {
+pub(crate) struct Incoming {
     pub file: DatabaseReceiver,
     arrival: Arriving,
 }
 
 /// The received databases of a member.
-pub struct ReceivedDatabases {
+pub(crate) struct ReceivedDatabases {
     config: Config,
     disk: Arc<dyn Disk>,
     snapshotter: Snapshotter,
@@ -81,7 +81,7 @@ pub struct ReceivedDatabases {
 
 impl ReceivedDatabases {
     /// `free_bytes` returns the free space of the disk with this path.
-    pub fn new(
+    pub(crate) fn new(
         config: Config,
         disk: Arc<dyn Disk>,
         snapshotter: Snapshotter,
@@ -91,7 +91,7 @@ impl ReceivedDatabases {
     }
 
     /// Begins to receive the database of the snapshot at `index`.
-    pub fn receive(&self, index: u64) -> Result<Incoming, Rejected> {
+    pub(crate) fn receive(&self, index: u64) -> Result<Incoming, Rejected> {
         if self.undecided.lock().contains_key(&index) {
             return Err(Rejected::Undecided);
         }
@@ -103,7 +103,7 @@ impl ReceivedDatabases {
     }
 
     /// Writes the next bytes, within the limits.
-    pub fn write(&self, incoming: &mut Incoming, bytes: &[u8]) -> Result<(), Rejected> {
+    pub(crate) fn write(&self, incoming: &mut Incoming, bytes: &[u8]) -> Result<(), Rejected> {
         let receiver = &mut incoming.file;
         let before = receiver.written();
         let after = receiver.written() + bytes.len() as u64;
@@ -120,7 +120,7 @@ impl ReceivedDatabases {
 
     /// Checks a complete database, and gives it its final name. The caller then passes the message
     /// to raft.
-    pub fn finish(
+    pub(crate) fn finish(
         &self,
         incoming: Incoming,
         snapshot: &Snapshot,
@@ -163,7 +163,7 @@ impl ReceivedDatabases {
     }
 
     /// Removes the database of a snapshot that raft has ignored.
-    pub fn ignored(&self, index: u64) {
+    pub(crate) fn ignored(&self, index: u64) {
         let mut undecided = self.undecided.lock();
         if undecided.remove(&index).is_none() {
             return;
@@ -180,7 +180,7 @@ impl ReceivedDatabases {
     }
 
     /// Replaces the state and the database by the received one.
-    pub fn install(
+    pub(crate) fn install(
         &self,
         snapshot: &Snapshot,
         applier: &mut Applier,

@@ -16,7 +16,7 @@ use crate::loops::lifecycle::Lifecycle;
 use crate::loops::wal_writer::{PURGE_INTERVAL, WalInbox, WalJob, WalMetrics};
 
 /// A snapshot of this member. The database has already committed its index.
-pub struct OwnSnapshot {
+pub(crate) struct OwnSnapshot {
     /// Its metadata, and etcd's v2 store.
     pub snapshot: Snapshot,
     /// The log's files with the entries after this index stay. At most the index of the snapshot.
@@ -27,9 +27,9 @@ pub struct OwnSnapshot {
 
 /// The newest snapshot that is not written yet; it makes an older one unnecessary. After
 /// [`Inbox::stop`] the writer still writes it.
-pub type SnapshotInbox = Inbox<Option<OwnSnapshot>>;
+pub(crate) type SnapshotInbox = Inbox<Option<OwnSnapshot>>;
 
-pub struct SnapshotWriter {
+pub(crate) struct SnapshotWriter {
     pub snapshotter: Snapshotter,
     /// `--max-snapshots`
     pub max_snapshots: usize,
@@ -38,16 +38,14 @@ pub struct SnapshotWriter {
 
 impl SnapshotWriter {
     /// Writes the file, and returns the job that makes it valid.
-    ///
-    /// The simulation calls this function, too.
-    pub fn write(&self, own: OwnSnapshot) -> Result<WalJob, snap::Error> {
+    pub(crate) fn write(&self, own: OwnSnapshot) -> Result<WalJob, snap::Error> {
         self.metrics.save_file(&self.snapshotter, &own.snapshot)?;
         self.snapshotter.release_databases(own.snapshot.index())?;
         Ok(WalJob::Snapshot(own))
     }
 
     /// Writes snapshots until the inbox requests a stop or an error stops the member.
-    pub async fn run(
+    pub(crate) async fn run(
         self,
         inbox: Arc<SnapshotInbox>,
         wal: Arc<WalInbox>,

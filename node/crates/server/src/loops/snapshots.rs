@@ -53,7 +53,7 @@ pub(crate) fn applied_bytes(recovered: &raftnode::Recovered) -> u64 {
 
 /// Returns the snapshot message for a committed database: its metadata, and etcd's v2 store in
 /// `data`.
-pub fn of_committed(
+pub(crate) fn of_committed(
     database: &Pinned,
     cluster_id: u64,
     local: MemberId,
@@ -73,7 +73,7 @@ pub fn of_committed(
 /// The databases that this leader has pinned for slow peers. Each is kept until it is sent, the
 /// leadership is lost, or [`PINNED_MAX`] has passed.
 #[derive(Default)]
-pub struct PinnedSnapshots(Mutex<PinnedByPeer>);
+pub(crate) struct PinnedSnapshots(Mutex<PinnedByPeer>);
 
 #[derive(Default)]
 struct PinnedByPeer {
@@ -107,14 +107,14 @@ impl PinnedSnapshots {
     }
 
     /// The database that belongs to a snapshot message for this peer.
-    pub fn take(&self, peer: MemberId) -> Option<Pinned> {
+    pub(crate) fn take(&self, peer: MemberId) -> Option<Pinned> {
         let (_, database) = self.0.lock().databases.remove(&peer)?;
         Some(database)
     }
 }
 
 /// The applier's part: creates the own snapshots, and installs received ones.
-pub struct Snapshots {
+pub(crate) struct Snapshots {
     pub config: config::Storage,
     pub writer: Arc<SnapshotInbox>,
     /// Restarted with each received database.
@@ -142,13 +142,13 @@ impl Snapshots {
 
     /// Starts an own snapshot at the next step, because the log has entries that etcd cannot apply.
     /// A new member gets a snapshot in their place from now on, without waiting for the disk.
-    pub fn force(&mut self) {
+    pub(crate) fn force(&mut self) {
         self.forced = true;
         self.raft_inbox.compact_to(FIRST_INDEX);
     }
 
     /// Starts an own snapshot when it is due, and finishes one when the database is committed.
-    pub fn step(&mut self, applier: &apply::Applier) -> Result<(), String> {
+    pub(crate) fn step(&mut self, applier: &apply::Applier) -> Result<(), String> {
         let backend = applier.backend();
         let applied = applier.applied().index;
         self.hold.update(self.config.snapshot_catchup_entries);
@@ -198,7 +198,7 @@ impl Snapshots {
     }
 
     /// Replaces the database by a received one; returns its index.
-    pub fn install(
+    pub(crate) fn install(
         &mut self,
         applier: &mut apply::Applier,
         snapshot: &Snapshot,

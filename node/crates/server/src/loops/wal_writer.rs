@@ -40,7 +40,7 @@ const PREALLOCATION_PAUSE: Duration = Duration::from_millis(100);
 const IDLE_PREALLOCATION_PAUSE: Duration = Duration::from_secs(2);
 
 /// Work for the WAL writer, done in order.
-pub enum WalJob {
+pub(crate) enum WalJob {
     /// The entries, hard state and snapshot of one turn of raft.
     Persist(Persist),
     /// A snapshot of this member, whose file is written.
@@ -52,24 +52,24 @@ pub enum WalJob {
 /// The queue of the WAL writer. It needs no limit: raft limits the uncommitted bytes of a leader,
 /// and a follower acknowledges entries after the sync, so that the leader's window limits them.
 /// After [`Inbox::stop`] the writer finishes the queued jobs.
-pub type WalInbox = Inbox<Vec<WalJob>>;
+pub(crate) type WalInbox = Inbox<Vec<WalJob>>;
 
 impl WalInbox {
     /// Queues a job without waiting.
-    pub fn push(&self, job: WalJob) {
+    pub(crate) fn push(&self, job: WalJob) {
         self.change(|jobs| jobs.push(job));
     }
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     #[error("writing the write-ahead log failed: {0}")]
     Wal(#[from] wal::Error),
     #[error("writing a snapshot file failed: {0}")]
     Snap(#[from] snap::Error),
 }
 
-pub struct WalWriter {
+pub(crate) struct WalWriter {
     pub wal: Wal,
     pub snapshotter: Snapshotter,
     /// `--max-wals`
@@ -78,7 +78,7 @@ pub struct WalWriter {
 }
 
 #[derive(Debug, Default)]
-pub struct WalMetrics {
+pub(crate) struct WalMetrics {
     /// `etcd_disk_wal_fsync_duration_seconds`
     pub(crate) fsync_seconds: Histogram,
     /// `etcd_disk_wal_write_duration_seconds`: encoding entries into the buffer, which the next
@@ -108,9 +108,7 @@ impl WalMetrics {
 impl WalWriter {
     /// Writes a batch. Returns the number of the last durable [`Persist`], if the batch contained
     /// one.
-    ///
-    /// The simulation calls this function, too.
-    pub fn turn(
+    pub(crate) fn turn(
         &mut self,
         jobs: &mut Vec<WalJob>,
         mut compacted: impl FnMut(u64),
@@ -236,7 +234,7 @@ impl WalWriter {
     }
 
     /// Writes jobs until the inbox requests a stop or an error stops the member.
-    pub async fn run(
+    pub(crate) async fn run(
         mut self,
         inbox: Arc<WalInbox>,
         raft: Arc<RaftInbox>,

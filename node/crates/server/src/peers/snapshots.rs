@@ -19,7 +19,7 @@ use crate::state::progress::RaftProgress;
 /// Receives the databases that leaders send.
 pub struct ReceivedSnapshots {
     pub id: MemberId,
-    pub databases: Arc<ReceivedDatabases>,
+    pub(crate) databases: Arc<ReceivedDatabases>,
     pub(crate) inbox: Arc<RaftInbox>,
     pub state: Arc<CurrentState>,
     pub progress: Arc<RaftProgress>,
