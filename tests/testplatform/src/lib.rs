@@ -13,5 +13,5 @@ mod memdisk;
 mod seeds;
 
 pub use clock::ManualClock;
-pub use memdisk::{Fault, FaultOperation, MemDisk, MemDiskStats};
+pub use memdisk::{Fault, FaultOperation, Inode, MemDisk, MemDiskStats};
 pub use seeds::{Seeds, seeds};

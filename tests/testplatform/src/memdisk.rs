@@ -23,6 +23,7 @@
 //! `Arc`s), so a simulation can keep many copies.
 
 mod file;
+mod inspection;
 #[cfg(test)]
 mod tests;
 
@@ -38,6 +39,7 @@ use platform::{Disk, DiskFile, MapSlice, Mapping, OpenMode, Rng, outside_mapping
 use rustix::io::Errno;
 
 use file::FileNode;
+pub use inspection::Inode;
 
 type NodeId = u64;
 const ROOT: NodeId = 0;

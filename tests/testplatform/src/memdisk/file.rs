@@ -2,6 +2,7 @@
 //! changes.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use platform::Rng;
@@ -104,6 +105,22 @@ impl FileNode {
             self.live.truncate(len);
         }
         self.live.len = len;
+    }
+
+    pub(super) fn written(&self) -> Vec<Range<u64>> {
+        let chunks = self.live.chunks.iter().zip((0..).step_by(CHUNK_BYTES));
+        let written = chunks.filter(|(chunk, _)| chunk.is_some());
+        written.map(|(_, start)| start..self.live.len.min(start + CHUNK_BYTES as u64)).collect()
+    }
+
+    pub(super) fn damage(&mut self, offset: u64, bits: u8) -> u8 {
+        let (index, start, _) = piece(offset, 1);
+        if self.durable.chunk(index).is_some() {
+            self.durable.chunk_mut(index)[start] ^= bits;
+        }
+        let byte = &mut self.live.chunk_mut(index)[start];
+        *byte ^= bits;
+        *byte
     }
 
     pub(super) fn sync(&mut self) {
