@@ -9,10 +9,14 @@ use api::authpb::Permission;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::response_op::Response as OpResponse;
+use api::{Code, Error};
 use bytes::Bytes;
 
 /// The user and the role with all permissions.
 pub(crate) const ROOT: &str = "root";
+
+/// The name of the lock.
+pub(crate) const LOCK: &str = "lock";
 
 /// No request counts more against the quota.
 pub(crate) const REQUEST_BYTES_MAX: u64 = 24 << 10;
@@ -42,6 +46,8 @@ pub(crate) enum Request {
     },
     LeaseRevoke(i64),
     LeaseKeepAlive(i64),
+    /// The call of the Lock service for [`LOCK`], with this lease.
+    Lock(i64),
     Alarm(pb::AlarmRequest),
     Defragment,
     Authenticate(String),
@@ -74,7 +80,7 @@ pub(crate) enum Response {
 }
 
 /// A client whose call times out has `Err(Timeout)`.
-pub(crate) type Reply = Result<Response, api::Error>;
+pub(crate) type Reply = Result<Response, Error>;
 
 impl Request {
     /// Whether it only reads keys.
@@ -121,6 +127,12 @@ impl fmt::Display for Response {
             OpResponse::ResponseTxn(txn) => write!(f, ", succeeded {}", txn.succeeded),
         }
     }
+}
+
+/// Whether an error says only that this member cannot serve the call now, or has not in time.
+pub(crate) fn is_transient(error: &Error) -> bool {
+    error.code() == Code::Unavailable
+        || matches!(error, Error::TooManyRequests | Error::NotSupportedForLearner)
 }
 
 /// Whether a range contains a key. An empty end means one key, and `\0` all keys from `begin` on.

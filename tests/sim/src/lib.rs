@@ -1,100 +1,78 @@
 //! Deterministic simulation of a whole cluster.
 //!
-//! The production crates (raftnode, wal, snap, backend, mvcc, lease, auth, membership, apply, and
-//! from `server` the bootstrap, the writers of the WAL and of snapshots, the index cache and the
-//! reception of databases) run on a disk that loses what was not synced. A simulated network loses,
-//! delays, duplicates and reorders their messages. There is one event queue and one random number
-//! generator, so a seed determines every line of the trace.
+//! Each member is the program `quorate`, unmodified, on a machine of `simkernel`. The simulation
+//! knows about it only what a user could: its responses, its files, its log lines and its exit code.
 //!
 //! ```text
-//!   workloads ── calls ──▶ members ◀──▶ network     faults: power cuts, kills, partitions, slow
-//!       │                    │  ▲                           disks, pauses, loss, transfers,
-//!       │ replies            ▼  │                           membership changes
-//!       ▼                  MemDisk
-//!   properties ◀── model ◀── committed log          settings: drawn from the seed
+//!   workloads ─▶ clients ── gRPC ──▶ members ◀── faults, operator
+//!                   │                   │ writes of the WAL
+//!                   ▼                   ▼
+//!              properties ◀── model ◀── logs
 //! ```
 //!
-//! A run has two phases. For a minute, faults occur every few seconds and the properties must hold.
-//! Then the faults end, every member is restarted, the cluster must serve clients, and all members
-//! must have the same state.
-//!
-//! Not covered: sockets, threads, real time, and the event loops of `server`; the queues in
-//! `member.rs` take their place. Only `world` uses that module. `tests/sim/README.md` lists the
-//! workloads and the properties.
+//! Clients, faults and the operator are tasks of one `executor`, and `run` alternates between them
+//! and the kernel. For 90 seconds faults occur; then the cluster must recover (`healing`).
+//! `tests/sim/README.md` lists the workloads, the faults and the properties.
+#![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 #![forbid(unsafe_code)]
 
 mod calls;
+pub mod campaign;
+mod clients;
+mod cluster;
+mod executor;
 mod faults;
-mod member;
+mod healing;
+mod liveness;
+mod logs;
+mod members;
 mod model;
-mod network;
+mod operator;
 mod properties;
-mod recovery;
 mod report;
+mod run;
 mod settings;
+mod subject;
 mod trace;
 mod workloads;
 mod world;
 
 pub use properties::Violation;
-pub use report::{Counters, Failure, Report};
+pub use report::{Failure, Report};
+pub use run::run;
+pub use subject::Subject;
 
 /// Simulated time is counted in microseconds.
 const MILLISECOND_US: u64 = 1000;
 const SECOND_US: u64 = 1_000_000;
 
 /// Faults end here, and the cluster recovers.
-const FAULTS_TO_US: u64 = 60 * SECOND_US;
+const FAULTS_TO_US: u64 = 90 * SECOND_US;
 
-/// Clients renew their leases until here, so that all leases expire before the run ends.
-const LEASES_TO_US: u64 = 66 * SECOND_US;
+/// The workloads end here.
+const CLIENTS_TO_US: u64 = FAULTS_TO_US + 3 * SECOND_US;
 
-/// Clients send requests until here.
-const CLIENTS_TO_US: u64 = 72 * SECOND_US;
-
-/// A deliberate bug, to prove that the simulation detects it.
+/// A deliberate fault that no cluster can tolerate, to prove that the simulation detects it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Breakage {
     #[default]
     Nothing,
-    /// The WAL does not sync.
+    /// The disks ignore syncs, and all lose power.
     NoSync,
-    /// Writes are reported as durable when they are queued.
-    PersistedTooEarly,
-    /// A member responds to reads from its applied state, without a read index from the leader.
+    /// Linearizable reads are sent as serializable ones.
     StaleRead,
-    /// The transport sends a follower's proposal twice, as after a lost acknowledgement.
-    RepeatedProposal,
-    /// The revoke of an expired lease is sent to the current leader, which may have renewed it.
-    LateRevoke,
-    /// The clock of leases runs at twice the speed.
-    FastLeaseClock,
-    /// A transaction that only reads or compares gets no read index.
-    StaleTxn,
-    /// Tokens and permissions of reads are not checked.
+    /// The clocks of the members run at twice the speed.
+    FastClock,
+    /// Reads are sent with the token of root.
     ReadWithoutPermission,
-    /// A watch stream drops events while its client does not read.
+    /// Watchers miss a response.
     DroppedEvents,
-    /// A compaction deletes a record that it must keep.
-    LostRecord,
-    /// A compaction changes a value on one member.
+    /// A value changes in the database of a member.
     ChangedRecord,
-    /// The applier raises NOSPACE after any transaction.
+    /// Somebody raises NOSPACE.
     FalseAlarm,
-}
-
-/// The faults of a run.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Scenario {
-    /// All kinds, chosen by the seed.
-    #[default]
-    Random,
-    /// Only a full disk or a hanging disk under the leader's database. Another member must lead
-    /// before they end.
-    DatabasesFail,
-    /// One of three members is cut off during two membership changes. It then receives both at once,
-    /// and loses power while it writes them. Random faults lead there in few seeds.
-    TornChanges,
+    /// A member that counts as healthy does not run.
+    Stuck,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -102,17 +80,6 @@ pub struct Options {
     pub breakage: Breakage,
     /// Print each line of the trace to standard error.
     pub print: bool,
-    pub scenario: Scenario,
-    /// Properties of leases and stores that are not checked, so that a deliberate bug reaches
-    /// another one.
+    /// Properties that are not checked, so that a deliberate fault reaches another one.
     pub unchecked: &'static [&'static str],
-}
-
-/// Runs one seed.
-///
-/// # Errors
-///
-/// A property was violated.
-pub fn run(seed: u64, options: Options) -> Result<Report, Failure> {
-    world::World::new(seed, options).run()
 }

@@ -5,74 +5,115 @@
 
 use platform::{Rng, SeededRng};
 
-use crate::{MILLISECOND_US, Scenario};
+use crate::{Breakage, MILLISECOND_US, SECOND_US};
+
+/// A flag keeps its default in one of four runs, and otherwise has one of these values.
+const FLAGS: &[(&str, &[&str])] = &[
+    ("snapshot-count", &["20", "80", "200"]),
+    ("snapshot-catchup-entries", &["2", "10", "100"]),
+    ("max-snapshots", &["1", "2"]),
+    ("max-wals", &["1", "2"]),
+    ("backend-batch-limit", &["1", "20", "500"]),
+    ("backend-batch-interval", &["10ms", "1s", "5s"]),
+    ("compaction-batch-limit", &["4", "64"]),
+    ("compaction-sleep-interval", &["1ms", "50ms"]),
+    ("auto-defrag", &["true", "true", "false"]),
+    ("index-cache-min-bytes", &["0", "0", "98304"]),
+    ("max-request-bytes", &["26000", "100000"]),
+    ("watch-progress-notify-interval", &["1s", "5s"]),
+    ("corrupt-check-time", &["0s", "20s"]),
+    ("compact-hash-check-time", &["2s", "10s"]),
+    ("initial-election-tick-advance", &["true", "false"]),
+    ("bootstrap-defrag-threshold-megabytes", &["0", "0", "1"]),
+    (
+        "feature-gates",
+        &[
+            "CompactHashCheck=true",
+            "CompactHashCheck=true,InitialCorruptCheck=true",
+            "CompactHashCheck=true,LeaseCheckpoint=true,LeaseCheckpointPersist=true",
+        ],
+    ),
+];
+
+/// The same for the limits of the program (see the crate `marks`).
+const LIMITS: &[(&str, &[u64])] = &[
+    ("backend::PENDING_BYTES_MAX", &[1 << 10, 64 << 10]),
+    ("backend::STEP_BYTES", &[256, 8 << 10]),
+    ("mvcc::BATCH_BYTES_MAX", &[256, 16 << 10]),
+    ("mvcc::BATCH_REVISIONS_MAX", &[2, 30]),
+    ("mvcc::CHUNK_RECORDS", &[2, 16]),
+    ("mvcc::COMPACT_STEP_RECORDS", &[4, 32]),
+    ("mvcc::HASH_STEP_RECORDS", &[4, 32]),
+    ("mvcc::QUEUE_BYTES_MAX", &[1 << 10, 16 << 10]),
+    ("mvcc::SYNC_STEP_RECORDS", &[8, 64]),
+    ("rpc::READ_INLINE_BYTES_MAX", &[256, 16 << 10]),
+    ("server::COMPARED_BYTES_MAX", &[0, 128 << 10]),
+    ("server::ENTRIES_PER_PUBLISH", &[1, 10]),
+    ("server::GAIN_BYTES_MIN", &[16 << 10, 64 << 10]),
+    ("server::GAIN_BYTES_MIN_NEAR_QUOTA", &[4 << 10, 16 << 10]),
+    ("server::JOBS_MAX", &[2, 20]),
+    ("server::LAG_MIN", &[5, 200]),
+    ("server::LARGE_BYTES", &[0, 128 << 10]),
+    ("server::LEASE_CHECKPOINT_SECONDS", &[1, 2]),
+    ("server::LOG_BYTES_MAX", &[0, 2 << 10, 64 << 10]),
+    ("server::SNAPSHOT_CHUNK_BYTES", &[4 << 10, 32 << 10]),
+    ("server::UNAPPLIED_MAX", &[20, 200]),
+    ("wal::SEGMENT_BYTES", &[8 << 10, 64 << 10, 256 << 10]),
+];
 
 /// All members of a run have the same settings.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Settings {
-    /// Members at the start.
-    pub members: u64,
+    /// Voters at the start.
+    pub members: usize,
     /// Number of keys that clients write and read.
     pub keys: u64,
     /// Whether a client enables authentication.
     pub has_users: bool,
     pub lease_ttl_seconds: i64,
-    pub wal_segment_bytes: u64,
-    /// Size of the log in memory. Older entries for peers are read from the WAL.
-    pub log_bytes_max: u64,
-    /// Entries between two snapshots.
-    pub snapshot_entries: u64,
-    /// Entries that stay in the log behind a snapshot.
-    pub catch_up_entries: u64,
-    /// A snapshot travels in pieces of up to this size.
-    pub piece_bytes_max: u64,
-    /// Entries that the applier takes at a time.
-    pub apply_batch: usize,
-    /// Changes after which a commit of the database is due.
-    pub batch_changes: usize,
+    /// Longest time between a reply and the next call, unless a workload has a reason for another.
+    pub think_us: u64,
+    /// Longest time between two faults.
+    pub fault_gap_us: u64,
+    /// Longest time between two membership changes.
+    pub change_gap_us: u64,
+    /// Longest time of a system call, of a thread's stall, and of a sync.
+    pub call_ns: u64,
+    pub stall_us: u64,
+    pub sync_us: u64,
+    /// Longest time of a packet on a link.
+    pub delay_us: u64,
     pub quota_bytes: Option<u64>,
-    pub auto_defrag: bool,
-    pub index_cache_bytes_min: Option<u64>,
-    /// Records of one step that hashes, deletes, or lets watchers catch up.
-    pub step_records: usize,
-    /// Longest time between two such steps.
-    pub step_pause_us_max: u64,
-    /// Memory for the events that wait for their streams.
-    pub event_bytes_max: usize,
-    /// Responses that the connection of a watch stream buffers.
-    pub connection_responses: usize,
-    /// A larger response of a watch is split, if its client allows that.
-    pub fragment_bytes: usize,
+    /// `GOMEMLIMIT`
+    pub memory: &'static str,
+    pub flags: Vec<(&'static str, &'static str)>,
+    pub limits: Vec<(&'static str, u64)>,
 }
 
 impl Settings {
-    /// Draws the settings, except those that the scenario needs.
-    pub(crate) fn draw(rng: &mut SeededRng, scenario: Scenario) -> Settings {
+    /// Draws the settings, except those that the breakage needs.
+    pub(crate) fn draw(rng: &mut SeededRng, breakage: Breakage) -> Settings {
         let mut settings = Settings {
-            members: pick(rng, &[1, 3, 3, 3, 3, 3, 5, 5]),
+            members: pick(rng, &[1, 3, 3, 3, 3, 3, 3, 5]),
             keys: pick(rng, &[6, 12, 40]),
-            has_users: rng.one_in(2),
-            lease_ttl_seconds: pick(rng, &[2, 3, 4]),
-            wal_segment_bytes: pick(rng, &[32 << 10, 64 << 10, 256 << 10]),
-            log_bytes_max: pick(rng, &[2 << 10, 2 << 10, 64 << 10]),
-            snapshot_entries: pick(rng, &[80, 200, 200]),
-            catch_up_entries: pick(rng, &[5, 40, 100]),
-            piece_bytes_max: pick(rng, &[6_000, 40_000, 200_000]),
-            apply_batch: pick(rng, &[4, 64]),
-            batch_changes: pick(rng, &[20, 500]),
-            quota_bytes: pick(rng, &[None, Some(192 << 10), Some(256 << 10)]),
-            auto_defrag: !rng.one_in(3),
-            index_cache_bytes_min: pick(rng, &[None, Some(0), Some(0), Some(96 << 10)]),
-            step_records: pick(rng, &[16, 64, 512]),
-            step_pause_us_max: pick(rng, &[1, 20, 60]) * MILLISECOND_US,
-            event_bytes_max: pick(rng, &[8 << 10, 64 << 10, usize::MAX]),
-            connection_responses: pick(rng, &[2, 16]),
-            fragment_bytes: pick(rng, &[200, 4_000]),
+            has_users: rng.one_in(3),
+            lease_ttl_seconds: pick(rng, &[2, 4, 8]),
+            think_us: pick(rng, &[200, 1000, 1000, 3000, 3000, 3000]) * MILLISECOND_US,
+            fault_gap_us: pick(rng, &[4, 8, 8, 20]) * SECOND_US,
+            change_gap_us: pick(rng, &[3, 15, 60]) * SECOND_US,
+            call_ns: pick(rng, &[2_000, 10_000, 50_000]),
+            stall_us: pick(rng, &[3, 30, 300]) * MILLISECOND_US,
+            sync_us: pick(rng, &[200, 3_000, 20_000]),
+            delay_us: pick(rng, &[100, 1_000, 10_000]),
+            quota_bytes: pick(rng, &[None, None, Some(192 << 10), Some(384 << 10)]),
+            memory: pick(rng, &["4GiB", "4GiB", "8MiB"]),
+            flags: draw_some(rng, FLAGS),
+            limits: draw_some(rng, LIMITS),
         };
-        if scenario == Scenario::TornChanges {
+        if breakage != Breakage::Nothing {
             settings.members = 3;
-            // The member that was cut off must receive entries, not a snapshot.
-            settings.catch_up_entries = 10_000;
+            settings.has_users = breakage == Breakage::ReadWithoutPermission;
+            settings.quota_bytes = None;
         }
         settings
     }
@@ -81,4 +122,14 @@ impl Settings {
 /// Returns one of the choices.
 pub(crate) fn pick<T: Copy>(rng: &mut SeededRng, choices: &[T]) -> T {
     choices[rng.below(choices.len() as u64) as usize]
+}
+
+fn draw_some<T: Copy>(
+    rng: &mut SeededRng,
+    table: &[(&'static str, &[T])],
+) -> Vec<(&'static str, T)> {
+    let drawn = |(name, choices): &(&'static str, &[T])| {
+        (!rng.one_in(4)).then(|| (*name, pick(rng, choices)))
+    };
+    table.iter().filter_map(drawn).collect()
 }

@@ -1,62 +1,77 @@
-//! The trace of a run: a fingerprint of all lines, and the text of the last ones.
+//! The trace of a run: a fingerprint of all lines, and the text of those that explain a failure.
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::hash::{DefaultHasher, Hasher as _};
 
-/// Lines that a failure shows.
-const TAIL_LINES: usize = 200;
+use crate::SECOND_US;
+
+/// A violation is found only when the next entry is committed, so many lines may follow it.
+const DETAILS_KEPT: usize = 5_000;
+
+/// Details that a failure shows.
+const DETAILS_SHOWN: usize = 60;
+
+/// Longer lines are cut in a timeline.
+const SHOWN_CHARACTERS: usize = 240;
 
 /// Two runs with the same seed have the same fingerprint.
-#[derive(Debug)]
 pub(crate) struct Trace {
-    fingerprint: u64,
+    hasher: DefaultHasher,
     lines: u64,
-    tail: VecDeque<String>,
+    headlines: Vec<Line>,
+    details: VecDeque<Line>,
     print: bool,
+}
+
+struct Line {
+    number: u64,
+    at_us: u64,
+    text: String,
 }
 
 impl Trace {
     /// `print` also writes each line to standard error.
     pub(crate) fn new(print: bool) -> Trace {
-        Trace { fingerprint: digest(&[]), lines: 0, tail: VecDeque::new(), print }
+        let hasher = DefaultHasher::new();
+        Trace { hasher, lines: 0, headlines: Vec::new(), details: VecDeque::new(), print }
     }
 
-    pub(crate) fn line(&mut self, now_us: u64, text: fmt::Arguments<'_>) {
-        let line = format!("{:>10}.{:03} {text}", now_us / 1000, now_us % 1000);
-        self.fingerprint = digest_on(self.fingerprint, line.as_bytes());
+    pub(crate) fn line(&mut self, at_us: u64, text: fmt::Arguments<'_>, is_headline: bool) {
         self.lines += 1;
+        let line = Line { number: self.lines, at_us, text: text.to_string() };
+        self.hasher.write_u64(at_us);
+        self.hasher.write(line.text.as_bytes());
         if self.print {
             eprintln!("{line}");
         }
-        if self.tail.len() == TAIL_LINES {
-            self.tail.pop_front();
+        if is_headline {
+            return self.headlines.push(line);
         }
-        self.tail.push_back(line);
+        if self.details.len() == DETAILS_KEPT {
+            self.details.pop_front();
+        }
+        self.details.push_back(line);
     }
 
     /// The digest of all lines so far.
     pub(crate) fn fingerprint(&self) -> u64 {
-        self.fingerprint
+        self.hasher.finish()
     }
 
-    pub(crate) fn lines(&self) -> u64 {
-        self.lines
-    }
-
-    /// The last [`TAIL_LINES`] lines.
-    pub(crate) fn tail(&self) -> Vec<String> {
-        self.tail.iter().cloned().collect()
+    /// All headlines and the last details up to this time.
+    pub(crate) fn timeline(&self, until_us: u64) -> Vec<String> {
+        let is_earlier = |line: &&Line| line.at_us <= until_us;
+        let details = self.details.iter().rev().filter(is_earlier).take(DETAILS_SHOWN);
+        let mut lines: Vec<&Line> =
+            self.headlines.iter().filter(is_earlier).chain(details).collect();
+        lines.sort_by_key(|line| line.number);
+        lines.iter().map(|line| line.to_string().chars().take(SHOWN_CHARACTERS).collect()).collect()
     }
 }
 
-/// FNV-1a, 64 bits: simple, and the same on every machine and in every run.
-pub(crate) fn digest(bytes: &[u8]) -> u64 {
-    digest_on(0xcbf2_9ce4_8422_2325, bytes)
-}
-
-/// The digest of the bytes behind `digest` followed by `bytes`.
-pub(crate) fn digest_on(digest: u64, bytes: &[u8]) -> u64 {
-    bytes
-        .iter()
-        .fold(digest, |digest, byte| (digest ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+impl fmt::Display for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:>4}.{:06} {}", self.at_us / SECOND_US, self.at_us % SECOND_US, self.text)
+    }
 }

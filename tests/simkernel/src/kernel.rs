@@ -189,8 +189,10 @@ impl Kernel {
     }
 
     /// Reads from such a connection as from a non-blocking socket.
-    pub fn receive(&mut self, socket: SocketId, buffer: &mut [u8]) -> io::Result<usize> {
-        self.network.receive(socket, buffer, false).map_err(io::Error::from_raw_os_error)
+    pub fn receive(&mut self, socket: SocketId, len_max: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; len_max.min(self.network.readable_bytes(socket))];
+        self.network.receive(socket, &mut bytes, false).map_err(io::Error::from_raw_os_error)?;
+        Ok(bytes)
     }
 
     /// Closes such a connection.

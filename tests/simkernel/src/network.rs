@@ -200,6 +200,10 @@ impl Network {
         self.sockets[socket].address
     }
 
+    pub(crate) fn readable_bytes(&self, socket: SocketId) -> usize {
+        self.sockets[socket].inbox.len()
+    }
+
     pub(crate) fn take_error(&mut self, socket: SocketId) -> Option<i32> {
         self.sockets[socket].error.take()
     }

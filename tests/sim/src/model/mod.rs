@@ -48,7 +48,7 @@ pub(crate) struct State {
     /// -1 before the first compaction.
     pub compacted: i64,
     pub users: Rc<Users>,
-    leases: Rc<BTreeSet<i64>>,
+    pub leases: Rc<BTreeSet<i64>>,
     /// As type and member.
     alarms: BTreeSet<(i32, u64)>,
 }
@@ -56,6 +56,8 @@ pub(crate) struct State {
 /// A request of the committed log.
 #[derive(Debug)]
 pub(crate) struct Step {
+    /// Of its entry.
+    pub index: u64,
     pub request: Request,
     pub caller: Caller,
     pub reply: Reply,
@@ -93,7 +95,7 @@ impl Model {
         let reply = self.execute(&mut state, &caller, &request);
         state.revision = self.revisions.len() as i64 - 1;
         self.states.push(state);
-        self.steps.push(Step { request, caller, reply });
+        self.steps.push(Step { index: entry.index, request, caller, reply });
         self.steps.last()
     }
 
@@ -125,6 +127,11 @@ impl Model {
     /// The state after `position` steps.
     pub(crate) fn state(&self, position: usize) -> &State {
         &self.states[position]
+    }
+
+    /// The state after the entry with this index.
+    pub(crate) fn state_at_entry(&self, index: u64) -> &State {
+        self.state(self.steps.partition_point(|step| step.index <= index))
     }
 
     /// The step that has led to `position`.
@@ -179,7 +186,10 @@ impl Model {
             Request::Auth(change) => {
                 Rc::make_mut(&mut state.users).change(change, self.position() + 1)?;
             }
-            Request::LeaseKeepAlive(_) | Request::Defragment | Request::Authenticate(_) => {
+            Request::LeaseKeepAlive(_)
+            | Request::Lock(_)
+            | Request::Defragment
+            | Request::Authenticate(_) => {
                 unreachable!("{request} is no step")
             }
         }

@@ -48,6 +48,11 @@ impl Users {
         self.is_enabled && self.users.get(user).is_some_and(|user| user.tokens_from > position)
     }
 
+    /// Whether calls need a login.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
     /// Checks the permissions for a request on these pairs.
     pub(super) fn permit(
         &self,

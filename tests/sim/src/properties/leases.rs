@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Checked, Operation, Violation};
 use crate::SECOND_US;
 use crate::calls::{Reply, Request, Response};
+use crate::members::DRIFT_PPM_MAX;
 use crate::model::Step;
 
 #[derive(Debug, Default)]
@@ -32,18 +33,15 @@ impl Leases {
             (Request::LeaseKeepAlive(id), Ok(Response::Ttl(0))) => {
                 return self.check_ended(*id, now_us);
             }
-            (Request::LeaseKeepAlive(id), Ok(Response::Ttl(_))) if self.revoked.contains(id) => {
-                return Err(violation(*id, "was renewed after its revoke was committed"));
-            }
             (
                 Request::LeaseGrant { id, .. } | Request::LeaseKeepAlive(id),
                 Ok(Response::Ttl(seconds)),
-            ) => (*id, seconds.unsigned_abs()),
+            ) => (*id, *seconds),
             _ => return Ok(()),
         };
         let until_us = self.until_us.entry(lease).or_default();
-        *until_us = (operation.sent_us + seconds * SECOND_US).max(*until_us);
-        // A slow member may send the response to a grant after the lease has expired.
+        *until_us = (operation.sent_us + trusted_us(seconds)).max(*until_us);
+        // A slow member may send its response after the lease has expired.
         if self.revoked.contains(&lease) { self.check_ended(lease, now_us) } else { Ok(()) }
     }
 
@@ -64,6 +62,11 @@ impl Leases {
             _ => Ok(()),
         }
     }
+}
+
+/// The time for which a client may rely on a TTL, since the clock of a member may be fast.
+pub(crate) fn trusted_us(ttl_seconds: i64) -> u64 {
+    ttl_seconds.unsigned_abs() * (SECOND_US - DRIFT_PPM_MAX)
 }
 
 fn violation(lease: i64, description: &str) -> Violation {

@@ -1,39 +1,36 @@
-//! The properties that must hold, one per file. Those of raft have the names of the raft paper.
+//! The properties that are checked against the model, one per file. `logs` checks those of raft,
+//! `members` the exits and log lines, `operator` the quorum, and `liveness` and `healing` the progress.
 //!
-//! The properties observe the logs and stores of all members, and the calls of all clients.
+//! An observation waits until an entry is committed that was first synced after it. Then the model
+//! executes the entries from before the observation, and the observation is checked. So each check
+//! sees the model as it was at the time of its observation.
 
 mod alarms;
 mod at_most_once;
-mod election_safety;
-mod leader_completeness;
+mod hashes;
 mod leases;
-mod log_matching;
 mod mutual_exclusion;
 mod serializability;
-mod state_machine_safety;
 mod stores;
 mod watches;
 
-use backend::Backend;
-use mvcc::Mvcc;
-use raftpb::{Entry, MemberId};
+use std::collections::{BTreeMap, VecDeque};
 
-pub(crate) use log_matching::Mirror;
-pub(crate) use serializability::Operation;
-pub(crate) use watches::{Delivery, revision_of};
+use api::etcdserverpb as pb;
+use simkernel::MachineId;
+use testplatform::MemDisk;
 
-use alarms::Alarms;
-use at_most_once::AtMostOnce;
-use election_safety::ElectionSafety;
-use leader_completeness::LeaderCompleteness;
-use leases::Leases;
-use log_matching::LogMatching;
-use mutual_exclusion::MutualExclusion;
-use serializability::Serializability;
-use state_machine_safety::StateMachineSafety;
-use stores::Stores;
-
+use self::alarms::Alarms;
+use self::at_most_once::AtMostOnce;
+use self::hashes::Hashes;
+use self::leases::Leases;
+pub(crate) use self::leases::trusted_us;
+use self::mutual_exclusion::MutualExclusion;
+use self::serializability::{Operation, Serializability};
+use self::watches::Delivery;
+pub(crate) use self::watches::revision_of;
 use crate::calls::{Call, Reply};
+use crate::logs::Logs;
 use crate::model::Model;
 
 /// A violated property.
@@ -43,132 +40,168 @@ pub struct Violation {
     pub property: &'static str,
     /// The observation that violates it.
     pub description: String,
+    /// The time of that, if it was checked later.
+    pub(crate) at_us: Option<u64>,
 }
 
 impl Violation {
-    pub fn new(property: &'static str, description: impl Into<String>) -> Violation {
-        Violation { property, description: description.into() }
+    pub(crate) fn new(property: &'static str, description: impl Into<String>) -> Violation {
+        Violation { property, description: description.into(), at_us: None }
     }
 }
 
 /// The result of a check.
 pub(crate) type Checked<T = ()> = Result<T, Violation>;
 
-#[derive(Debug, Default)]
+/// Something that a client or a member has done. Calls and watches have numbers.
+pub(crate) enum Observation {
+    Call(u64, Call),
+    Reply(u64, Reply),
+    WatchBegins(u64, pb::WatchCreateRequest),
+    /// From this revision on.
+    WatchResumes(u64, i64),
+    WatchResponse(u64, pb::WatchResponse),
+    /// The cluster has been quiet for a while.
+    WatchIsComplete(u64),
+    Hash(MachineId, pb::HashKvResponse),
+    /// The disk of a member that has ended.
+    Store(MachineId, MemDisk),
+    /// A member campaigns with these voters and learners, and must know the change at `known`.
+    Campaign {
+        machine: MachineId,
+        members: [Vec<u64>; 2],
+        known: u64,
+    },
+}
+
+#[derive(Default)]
 pub(crate) struct Properties {
-    elections: ElectionSafety,
-    logs: LogMatching,
-    leaders: LeaderCompleteness,
-    machines: StateMachineSafety,
-    requests: AtMostOnce,
-    /// The state according to the committed log.
-    pub model: Model,
-    clients: Serializability,
-    leases: Leases,
+    pub logs: Logs,
     pub lock: MutualExclusion,
     pub alarms: Alarms,
-    stores: Stores,
+    /// With their times.
+    waiting: VecDeque<(u64, Observation)>,
+    last_number: u64,
+    model: Model,
+    /// The index of the last entry that the model has executed.
+    executed: u64,
+    operations: BTreeMap<u64, Operation>,
+    deliveries: BTreeMap<u64, Delivery>,
+    requests: AtMostOnce,
+    clients: Serializability,
+    leases: Leases,
+    hashes: Hashes,
     unchecked: &'static [&'static str],
 }
 
 impl Properties {
     /// See [`Options::unchecked`](crate::Options::unchecked).
-    pub(crate) fn without(unchecked: &'static [&'static str]) -> Properties {
-        Properties { unchecked, ..Properties::default() }
+    pub(crate) fn new(quota_bytes: Option<u64>, unchecked: &'static [&'static str]) -> Properties {
+        Properties { alarms: Alarms::new(quota_bytes), unchecked, ..Properties::default() }
     }
 
-    pub(crate) fn elect(&mut self, member: MemberId, term: u64, mirror: &Mirror) -> Checked {
-        self.elections.elect(member, term)?;
-        self.leaders.elect(member, term, mirror)
+    /// A number for a call or a watch.
+    pub(crate) fn new_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
     }
 
-    /// A member starts with this log. Returns the mirror of the log.
-    pub(crate) fn start(&mut self, begin: u64, entries: &[Entry]) -> Checked<Mirror> {
-        let chain = self.leaders.chain_at(begin)?;
-        let mut mirror = Mirror::new(begin, chain);
-        LogMatching::append(&mut mirror, entries)?;
-        self.publish(&mut mirror, entries)?;
-        Ok(mirror)
+    /// The revision of the last compaction that is known.
+    pub(crate) fn compacted(&self) -> i64 {
+        self.model.latest().compacted
     }
 
-    pub(crate) fn append(&mut self, mirror: &mut Mirror, entries: &[Entry]) -> Checked {
-        LogMatching::append(mirror, entries)
+    pub(crate) fn observe(&mut self, now_us: u64, observation: Observation) {
+        self.waiting.push_back((now_us, observation));
     }
 
-    /// Entries leave a member's memory, to its disk or to a peer.
-    pub(crate) fn publish(&mut self, mirror: &mut Mirror, entries: &[Entry]) -> Checked {
-        match entries.last() {
-            Some(last) => self.logs.publish(mirror, last.index, last.term),
-            None => Ok(()),
-        }
-    }
-
-    /// A snapshot replaces a member's log. Returns whether the log had entries after the snapshot.
-    pub(crate) fn restore(&mut self, mirror: &mut Mirror, index: u64) -> Checked<bool> {
-        let is_inside = mirror.chain_at(index + 1).is_some();
-        *mirror = Mirror::new(index, self.leaders.chain_at(index)?);
-        Ok(is_inside)
-    }
-
-    /// A member in the term `term` has received the information that `entry` is committed.
-    pub(crate) fn commit(
+    /// See [`Logs::on_sync`]. Checks the observations that need to wait no longer.
+    pub(crate) fn on_sync(
         &mut self,
-        member: MemberId,
-        term: u64,
-        entry: &Entry,
+        machine: MachineId,
+        disk: &MemDisk,
+        file: Option<u64>,
         now_us: u64,
     ) -> Checked {
-        if self.machines.commit(member, entry)? {
-            self.leaders.commit(term, entry);
-            self.requests.commit(entry)?;
-            if let Some(step) = self.model.apply(entry) {
-                self.alarms.commit(&step.request)?;
-                unless(self.unchecked, self.leases.commit(step, now_us))?;
-            }
+        self.alarms.measure(machine, disk);
+        self.logs.on_sync(machine, disk, file, now_us)?;
+        while self.executed < self.logs.committed() {
+            let (_, synced_us) = self.logs.entry(self.executed + 1);
+            self.check_before(synced_us)?;
+            let executed = self.execute_next();
+            self.conclude(executed, synced_us)?;
         }
         Ok(())
     }
 
-    pub(crate) fn check_applied(&mut self, member: MemberId, entry: &Entry) -> Checked {
-        self.machines.check_applied(member, entry)
+    /// Checks the observations before this time. The model must have all entries from before it.
+    pub(crate) fn check_before(&mut self, until_us: u64) -> Checked {
+        while let Some((at_us, observation)) = self.waiting.pop_front_if(|(us, _)| *us < until_us) {
+            let checked = self.check(observation, at_us);
+            self.conclude(checked, at_us)?;
+        }
+        Ok(())
     }
 
-    /// A client makes a call.
-    pub(crate) fn call(&mut self, call: Call, now_us: u64) -> Operation {
-        self.leases.call(&call.request);
-        self.clients.call(call, now_us, &self.model)
+    fn conclude(&self, checked: Checked, at_us: u64) -> Checked {
+        match checked {
+            Err(violation) if !self.unchecked.contains(&violation.property) => {
+                Err(Violation { at_us: Some(at_us), ..violation })
+            }
+            _ => Ok(()),
+        }
     }
 
-    /// A client receives a reply.
-    pub(crate) fn check_reply(
-        &mut self,
-        operation: &Operation,
-        reply: &Reply,
-        now_us: u64,
-    ) -> Checked {
-        self.clients.check(operation, reply, &self.model, self.alarms.may_be_full())?;
-        unless(self.unchecked, self.leases.check(operation, reply, now_us))
+    fn execute_next(&mut self) -> Checked {
+        self.executed += 1;
+        let (entry, synced_us) = self.logs.entry(self.executed);
+        self.requests.commit(entry)?;
+        let Some(step) = self.model.apply(entry) else { return Ok(()) };
+        self.alarms.commit(&step.request, self.logs.memberships_from(0))?;
+        self.leases.commit(step, synced_us)
     }
 
-    /// Checks a store between two entries. Returns how many of its hashes another member has too.
-    pub(crate) fn check_store(
-        &mut self,
-        member: MemberId,
-        mvcc: &Mvcc,
-        backend: &Backend,
-    ) -> Checked<u64> {
-        unless(self.unchecked, self.stores.check(member, mvcc, backend, &self.model))
-    }
-
-    /// Number of committed entries.
-    pub(crate) fn committed(&self) -> u64 {
-        self.machines.committed()
-    }
-}
-
-fn unless<T: Default>(unchecked: &[&str], result: Checked<T>) -> Checked<T> {
-    match result {
-        Err(violation) if unchecked.contains(&violation.property) => Ok(T::default()),
-        result => result,
+    fn check(&mut self, observation: Observation, at_us: u64) -> Checked {
+        let model = &self.model;
+        let deliveries = &mut self.deliveries;
+        let unknown = "a watch begins before anything else happens to it";
+        match observation {
+            Observation::Call(number, call) => {
+                self.leases.call(&call.request);
+                self.operations.insert(number, self.clients.call(call, at_us, model));
+                Ok(())
+            }
+            Observation::Reply(number, reply) => {
+                let operation = self.operations.remove(&number).expect("a reply follows its call");
+                let may_be_full = self.alarms.may_be_full();
+                let position = self.clients.check(&operation, &reply, model, may_be_full)?;
+                if position > 0 {
+                    self.logs.check_durable(model.step(position).index, at_us)?;
+                }
+                self.leases.check(&operation, &reply, at_us)
+            }
+            Observation::WatchBegins(number, request) => {
+                deliveries.insert(number, Delivery::new(&request));
+                Ok(())
+            }
+            Observation::WatchResumes(number, start) => {
+                deliveries.get_mut(&number).expect(unknown).resume(start, model)
+            }
+            Observation::WatchResponse(number, response) => {
+                deliveries.get_mut(&number).expect(unknown).check(&response, model)
+            }
+            Observation::WatchIsComplete(number) => deliveries[&number].check_complete(model),
+            Observation::Hash(machine, hash) => self.hashes.check(machine, &hash, model),
+            Observation::Store(machine, disk) => stores::check(machine, disk, model),
+            Observation::Campaign { machine, members, known } => {
+                if self.logs.memberships_from(known).any(|recent| recent.ids() == members) {
+                    return Ok(());
+                }
+                let what = format!(
+                    "n{machine} campaigns with {members:x?}, although its log has two later changes"
+                );
+                Err(Violation::new("raft", what))
+            }
+        }
     }
 }

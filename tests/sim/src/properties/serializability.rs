@@ -9,16 +9,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::Error;
 use api::etcdserverpb::request_op::Request as Op;
-use api::{Code, Error};
 
 use super::{Checked, Violation};
-use crate::calls::{Call, Reply, Request, Response};
+use crate::calls::{AuthChange, Call, Reply, Request, Response, is_transient};
 use crate::model::{Caller, Model, State};
 
 /// A call without a reply yet.
 #[derive(Debug, Clone)]
-pub(crate) struct Operation {
+pub(super) struct Operation {
     pub call: Call,
     pub sent_us: u64,
     /// The latest position that any client had observed before the call.
@@ -41,6 +41,8 @@ impl Serializability {
         Operation { call, sent_us: now_us, observed: self.observed, committed: model.position() }
     }
 
+    /// Returns the position that the reply proves, or 0.
+    ///
     /// `may_be_full`: whether a member had a reason to reject a request for the quota.
     pub(super) fn check(
         &mut self,
@@ -48,20 +50,28 @@ impl Serializability {
         reply: &Reply,
         model: &Model,
         may_be_full: bool,
-    ) -> Checked {
+    ) -> Checked<usize> {
         let call = &operation.call;
         let position = match (&call.request, reply) {
             (_, Ok(Response::Token(token))) => {
                 self.logins.insert(token.clone(), model.position());
-                return Ok(());
+                return Ok(0);
             }
-            (Request::Authenticate(_) | Request::LeaseKeepAlive(_) | Request::Defragment, _) => {
-                return Ok(());
+            (
+                Request::Authenticate(_)
+                | Request::LeaseKeepAlive(_)
+                | Request::Lock(_)
+                | Request::Defragment,
+                _,
+            ) => {
+                return Ok(0);
             }
-            (_, Err(error)) if error.code() == Code::Unavailable => return Ok(()),
+            (_, Err(error)) if is_transient(error) => return Ok(0),
             // A member loses tokens at a restart.
-            (_, Err(Error::InvalidAuthToken)) if call.login.is_some() => return Ok(()),
-            (request, Err(Error::NoSpace)) if may_be_full && !request.is_read() => return Ok(()),
+            (_, Err(Error::InvalidAuthToken)) if call.login.is_some() => return Ok(0),
+            (request, Err(Error::NoSpace)) if may_be_full && !request.is_read() => return Ok(0),
+            // A grant may be no step, or two. The calls that it allows or denies check it.
+            (Request::Auth(AuthChange::RoleGrantPermission(..)), _) => return Ok(0),
             (Request::Kv(Op::RequestRange(range)), _) if range.serializable => {
                 let mut positions = (0..=model.position()).rev();
                 positions.any(|position| self.is_read_at(position, call, reply, model)).then_some(0)
@@ -75,7 +85,7 @@ impl Serializability {
             return Err(violation(operation, reply, model));
         };
         self.observed = self.observed.max(position);
-        Ok(())
+        Ok(position)
     }
 
     fn is_read_at(&self, position: usize, call: &Call, reply: &Reply, model: &Model) -> bool {
@@ -120,7 +130,8 @@ fn find_rejection(operation: &Operation, reply: &Reply, model: &Model) -> Option
     let caller = caller_of(&operation.call);
     (operation.observed..=model.position()).find(|position| {
         let permitted = model.permit(model.state(*position), &caller, &operation.call.request);
-        permitted.as_ref() == Err(error)
+        let needs_login = caller.user.is_empty() && model.state(*position).users.is_enabled();
+        permitted.as_ref() == Err(error) || (needs_login && *error == Error::UserEmpty)
     })
 }
 

@@ -1,129 +1,92 @@
-//! The stores of the members, at any revision and after any fault.
+//! Records: the database of a member has exactly the records and leases that the model has at its
+//! consistent index, and so the same as all others. During a compaction it may still have a part of
+//! the records that this deletes.
 //!
-//! - Hashes: two members have the same hash for the same revisions, whether it is stored by a
-//!   compaction or computed. Otherwise a leader would raise the alarm CORRUPT.
-//! - Index: it names exactly the records of the database, and yields the keys of the model.
-//! - Records: they are exactly those that the model keeps after the same compaction, and so the
-//!   same on all members.
+//! The key index is in a member's memory, where reads and hashes check it.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::ops::ControlFlow;
-use std::rc::Rc;
+use std::path::Path;
+use std::sync::Arc;
 
-use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
 use api::mvccpb::event::EventType;
-use backend::{Backend, Bucket};
-use bytes::Bytes;
-use mvcc::{Difference, KeyValueHash, Mvcc, RecordKey, Revision};
+use backend::{Backend, Bucket, View};
+use mvcc::{RecordKey, Revision};
 use prost::Message as _;
-use raftpb::MemberId;
+use simkernel::MachineId;
+use testplatform::MemDisk;
 
 use super::{Checked, Violation};
+use crate::cluster::DATABASE;
 use crate::model::Model;
 
-/// The hash of a multiple of this revision is computed, so that members meet at the same ones.
-const HASHED_REVISIONS: i64 = 16;
+/// The keys and values of a bucket.
+type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
-#[derive(Debug, Default)]
-pub(super) struct Stores {
-    /// The first member with a hash, by its compact revision and its revision.
-    hashes: BTreeMap<(i64, i64), (MemberId, u32)>,
-}
-
-impl Stores {
-    /// Checks a store between two entries. Returns how many of its hashes another member has too.
-    pub(super) fn check(
-        &mut self,
-        member: MemberId,
-        mvcc: &Mvcc,
-        backend: &Backend,
-        model: &Model,
-    ) -> Checked<u64> {
-        let revision = mvcc.revision();
-        if revision > model.latest().revision {
-            return Err(violation("records", member, format!("has the revision {revision}")));
-        }
-        let mut hashes = mvcc.stored_hashes();
-        let hashed = revision - revision % HASHED_REVISIONS;
-        if hashed > mvcc.compact_revision().max(0) {
-            let computed = mvcc.hash_by_revision(hashed);
-            hashes.push(computed.map_err(|error| violation("hashes", member, error))?.0);
-        }
-        let mut compared = 0;
-        for hash in hashes.into_iter().filter(KeyValueHash::is_comparable) {
-            compared += u64::from(self.compare(member, hash)?);
-        }
-        // A compaction removes records from the index before it deletes them.
-        if !mvcc.is_compacting() {
-            check_index(member, mvcc)?;
-            check_records(member, mvcc, backend, model)?;
-        }
-        check_keys(member, mvcc, model)?;
-        Ok(compared)
+/// Checks the copy of a member's disk.
+pub(super) fn check(machine: MachineId, disk: MemDisk, model: &Model) -> Checked {
+    if disk.inode(Path::new(DATABASE)).is_err() {
+        return Ok(());
     }
-
-    fn compare(&mut self, member: MemberId, hash: KeyValueHash) -> Checked<bool> {
-        let covered = (hash.compact_revision, hash.revision);
-        let (first, known) = *self.hashes.entry(covered).or_insert((member, hash.hash));
-        if known != hash.hash {
-            return Err(violation("hashes", member, format!("has {hash:?}, {first} had {known}")));
-        }
-        Ok(first != member)
-    }
-}
-
-fn check_index(member: MemberId, mvcc: &Mvcc) -> Checked {
-    match mvcc.compare(&|| true) {
-        Ok(Some(difference)) if difference == Difference::default() => Ok(()),
-        found => Err(violation("index", member, format!("differs from its records: {found:?}"))),
-    }
-}
-
-fn check_keys(member: MemberId, mvcc: &Mvcc, model: &Model) -> Checked {
-    let all = Bytes::from_static(b"\0");
-    let request = pb::RangeRequest { key: all.clone(), range_end: all, ..Default::default() };
-    let found =
-        mvcc::range_request(mvcc, &request).map_err(|error| violation("index", member, error))?;
-    let revision = mvcc.revision();
-    if !found.kvs.iter().eq(model.at(revision).pairs.values().map(Rc::as_ref)) {
-        return Err(violation("index", member, format!("has other keys at revision {revision}")));
-    }
-    Ok(())
-}
-
-fn check_records(member: MemberId, mvcc: &Mvcc, backend: &Backend, model: &Model) -> Checked {
-    let mut expected = records_of(model, mvcc.compact_revision(), mvcc.revision()).into_iter();
-    let mut difference = None;
-    let scanned =
-        backend.view().scan(Bucket::Key, &[], None, &mut |key, value| match expected.next() {
-            Some((record, kv)) if *key == *record.to_bytes() && value == kv.encode_to_vec() => {
-                ControlFlow::Continue(())
-            }
-            other => {
-                let found = (RecordKey::from_bytes(key), KeyValue::decode(value));
-                difference = Some(format!("has the record {found:?}, expected {other:?}"));
-                ControlFlow::Break(())
-            }
-        });
-    scanned.map_err(|error| violation("records", member, error))?;
-    match difference.or_else(|| Some(format!("lacks the record {:?}", expected.next()?))) {
-        Some(difference) => Err(violation("records", member, difference)),
+    let opened = Backend::open(Arc::new(disk), Path::new(DATABASE), backend::Options::default());
+    let difference = opened.and_then(|(backend, ..)| difference(&backend.view(), model));
+    match difference.unwrap_or_else(|error| Some(format!("cannot be read: {error}"))) {
+        Some(what) => Err(Violation::new("records", format!("the database of n{machine} {what}"))),
         None => Ok(()),
     }
 }
 
+fn difference(view: &View, model: &Model) -> Result<Option<String>, backend::Error> {
+    let index = view.committed().index;
+    let state = model.state_at_entry(index);
+    let compaction = |key: &[u8]| {
+        let value = view.get(Bucket::Meta, key)?;
+        Ok(value.and_then(|value| Some(i64::from_be_bytes(*value.first_chunk()?))).unwrap_or(-1))
+    };
+    let scheduled = compaction(b"scheduledCompactRev")?;
+    let finished = compaction(b"finishedCompactRev")?;
+    if scheduled != state.compacted || finished > scheduled {
+        let expected = state.compacted;
+        return Ok(Some(format!("has compacted {finished} of {scheduled}, expected {expected}")));
+    }
+    let leases = read(view, Bucket::Lease)?;
+    if !leases.keys().eq(state.leases.iter().map(|id| id.to_be_bytes()).collect::<Vec<_>>().iter())
+    {
+        return Ok(Some(format!("has other leases than {:?} at entry {index}", state.leases)));
+    }
+    let found = read(view, Bucket::Key)?;
+    let needed = records_of(model, scheduled, state.revision);
+    let allowed = records_of(model, finished, state.revision);
+    let describe = |verb: &str, (key, value): (&Vec<u8>, &Vec<u8>)| {
+        let record = (RecordKey::from_bytes(key), KeyValue::decode(&value[..]));
+        format!("{verb} at entry {index}, compacted at {finished} of {scheduled}: {record:?}")
+    };
+    let extra = found.iter().find(|(key, value)| allowed.get(*key) != Some(value));
+    let missing = needed.iter().find(|(key, _)| !found.contains_key(*key));
+    let extra = extra.map(|record| describe("has a wrong record", record));
+    Ok(extra.or_else(|| missing.map(|record| describe("lacks a record", record))))
+}
+
+fn read(view: &View, bucket: Bucket) -> Result<Records, backend::Error> {
+    let mut records = Records::new();
+    view.scan(bucket, &[], None, &mut |key, value| {
+        records.insert(key.to_vec(), value.to_vec());
+        ControlFlow::Continue(())
+    })?;
+    Ok(records)
+}
+
 /// A compaction keeps the pairs that are live at its revision, and all changes from that revision
 /// on. The record of a deletion has only the key.
-fn records_of(model: &Model, compacted: i64, revision: i64) -> Vec<(RecordKey, KeyValue)> {
+fn records_of(model: &Model, compacted: i64, revision: i64) -> Records {
     let compacted = compacted.max(1);
     let live = &model.at(compacted).pairs;
     let mut revisions: Vec<i64> = live.values().map(|kv| kv.mod_revision).collect();
     revisions.extend(compacted..=revision);
     revisions.sort_unstable();
     revisions.dedup();
-    let mut records = Vec::new();
+    let mut records = Records::new();
     for main in revisions {
         for (event, sub) in model.at(main).events.iter().zip(0..) {
             let mut kv = event.kv.clone().unwrap_or_default();
@@ -133,13 +96,10 @@ fn records_of(model: &Model, compacted: i64, revision: i64) -> Vec<(RecordKey, K
                 kv.mod_revision = 0;
             }
             if main >= compacted || is_live {
-                records.push((RecordKey { revision: Revision::new(main, sub), tombstone }, kv));
+                let key = RecordKey { revision: Revision::new(main, sub), tombstone };
+                records.insert(key.to_bytes().to_vec(), kv.encode_to_vec());
             }
         }
     }
     records
-}
-
-fn violation(property: &'static str, member: MemberId, description: impl Display) -> Violation {
-    Violation::new(property, format!("{member}: {description}"))
 }

@@ -15,7 +15,7 @@ use crate::model::Model;
 
 /// The events that one watch of a client has received.
 #[derive(Debug)]
-pub(crate) struct Delivery {
+pub(super) struct Delivery {
     request: pb::WatchCreateRequest,
     /// It has all events before this revision, and no others; 0 until a watch from now is created.
     next: i64,
@@ -23,12 +23,12 @@ pub(crate) struct Delivery {
 
 impl Delivery {
     /// A new watch, before its creation.
-    pub(crate) fn new(request: &pb::WatchCreateRequest) -> Delivery {
+    pub(super) fn new(request: &pb::WatchCreateRequest) -> Delivery {
         Delivery { request: request.clone(), next: request.start_revision }
     }
 
     /// The client creates the watch again, from `start` on.
-    pub(crate) fn resume(&mut self, start: i64, model: &Model) -> Checked {
+    pub(super) fn resume(&mut self, start: i64, model: &Model) -> Checked {
         let between = self.expected(start.min(self.next), start.max(self.next) - 1, model);
         if !between.is_empty() {
             return Err(self.violation(&format!("resumes at {start}")));
@@ -38,7 +38,7 @@ impl Delivery {
     }
 
     /// Checks a response for this watch, whose fragments are joined.
-    pub(crate) fn check(&mut self, response: &pb::WatchResponse, model: &Model) -> Checked {
+    pub(super) fn check(&mut self, response: &pb::WatchResponse, model: &Model) -> Checked {
         let header = response.header.map_or(0, |header| header.revision);
         let latest = model.latest();
         if response.created {
@@ -73,7 +73,7 @@ impl Delivery {
     }
 
     /// Checks that no event is outstanding, when the cluster has been quiet for a while.
-    pub(crate) fn check_complete(&self, model: &Model) -> Checked {
+    pub(super) fn check_complete(&self, model: &Model) -> Checked {
         let revision = model.latest().revision;
         if self.next == 0 || !self.expected(self.next, revision, model).is_empty() {
             return Err(self.violation(&format!("has not caught up with revision {revision}")));

@@ -3,10 +3,10 @@
 use platform::Rng;
 
 use super::{Context, Workload};
+use crate::SECOND_US;
 use crate::calls::{Reply, Request};
 use crate::properties::Checked;
 use crate::settings::pick;
-use crate::{LEASES_TO_US, SECOND_US};
 
 /// Longest time between two bursts.
 const PAUSE_US: u64 = 10 * SECOND_US;
@@ -19,9 +19,6 @@ pub(super) struct Compactions {
 
 impl Workload for Compactions {
     fn next(&mut self, context: &mut Context<'_>) -> Option<Request> {
-        if context.now_us > LEASES_TO_US {
-            return None;
-        }
         if self.burst.is_empty() {
             let count = pick(context.rng, &[1, 2, 4]);
             let distance = pick(context.rng, &[3, 30, 100]);

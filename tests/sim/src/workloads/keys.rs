@@ -19,11 +19,13 @@ use crate::settings::pick;
 pub(super) struct Keys {
     /// The last pair that it has read, for a compare-and-swap.
     read: Option<KeyValue>,
+    only_puts: bool,
 }
 
 impl Workload for Keys {
     fn next(&mut self, context: &mut Context<'_>) -> Option<Request> {
         Some(Request::Kv(match context.rng.below(20) {
+            _ if self.only_puts => put(any_key(context), context),
             0..5 => Op::RequestRange(range(context)),
             5 => Op::RequestRange(pb::RangeRequest { serializable: true, ..range(context) }),
             6 => Op::RequestRange(past_range(context)),
@@ -61,6 +63,10 @@ impl Workload for Keys {
 }
 
 impl Keys {
+    pub(super) fn for_burst(only_puts: bool) -> Keys {
+        Keys { read: None, only_puts }
+    }
+
     /// An update as Kubernetes makes it.
     fn swap(&mut self, context: &mut Context<'_>) -> Op {
         let read = self.read.take();

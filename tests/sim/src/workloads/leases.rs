@@ -4,9 +4,9 @@
 use platform::Rng;
 
 use super::{Context, Workload, requests};
+use crate::SECOND_US;
 use crate::calls::{Reply, Request, Response};
-use crate::properties::Checked;
-use crate::{LEASES_TO_US, SECOND_US};
+use crate::properties::{Checked, trusted_us};
 
 #[derive(Default)]
 pub(super) struct Leases {
@@ -25,9 +25,6 @@ pub(super) struct Session {
 
 impl Workload for Leases {
     fn next(&mut self, context: &mut Context<'_>) -> Option<Request> {
-        if context.now_us > LEASES_TO_US {
-            return None;
-        }
         if context.rng.one_in(30) {
             self.session.abandon();
         }
@@ -44,7 +41,10 @@ impl Workload for Leases {
 
     fn on_reply(&mut self, reply: &Reply, context: &mut Context<'_>) -> Checked<u64> {
         self.session.on_reply(reply, context);
-        Ok(if reply.is_ok() { context.rng.below(SECOND_US) } else { context.think_us() })
+        // Now and then the next renewal comes about when the lease ends.
+        let is_late = context.rng.one_in(12) && self.session.until_us > context.now_us;
+        let late_us = if is_late { self.session.until_us - context.now_us } else { 0 };
+        Ok(late_us + context.rng.below(SECOND_US))
     }
 }
 
@@ -72,8 +72,7 @@ impl Session {
                 self.abandon();
             }
             Ok(Response::Ttl(seconds)) => {
-                context.counters.leases_renewed += 1;
-                self.until_us = self.sent_us + seconds.unsigned_abs() * SECOND_US;
+                self.until_us = self.sent_us + trusted_us(*seconds);
             }
             _ => {}
         }

@@ -1,9 +1,10 @@
-//! The workload of a lock, by the recipe of etcd's clients: each contender creates a key with its
+//! The workload of a lock, by the Lock service or by the recipe of etcd's clients: each contender creates a key with its
 //! lease, and the key with the lowest create revision holds the lock.
 //!
 //! ```text
-//! new lease ─▶ enqueue ─▶ wait ─▶ hold: write under the lock ─▶ unlock, revoke, or crash ─┐
-//!     ▲───────────────────────────────────────────────────────────────────────────────────┘
+//! new lease ─┬─▶ enqueue ─▶ wait ──────┬─▶ hold: write under the lock ─▶ unlock, revoke, or crash ─┐
+//!     ▲      └─▶ Lock ─▶ read the key ─┘                                                           │
+//!     └────────────────────────────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
 //! Each attempt has a new lease and so a new key, which no late request of an earlier one deletes.
@@ -18,21 +19,22 @@ use platform::Rng;
 
 use super::leases::Session;
 use super::{Context, Workload, requests};
-use crate::calls::{Reply, Request, Response};
+use crate::SECOND_US;
+use crate::calls::{LOCK, Reply, Request, Response};
 use crate::properties::Checked;
-use crate::{LEASES_TO_US, MILLISECOND_US};
 
 /// The range of the keys of the lock, and of the data that it protects.
 pub(super) const BEGIN: Bytes = Bytes::from_static(b"lock");
 pub(super) const END: Bytes = Bytes::from_static(b"locl");
 
 /// Longest time between two reads of a waiting contender, and two writes of a holder.
-const PAUSE_US: u64 = 500 * MILLISECOND_US;
+const PAUSE_US: u64 = SECOND_US;
 
 #[derive(Default)]
 pub(super) struct Contender {
     session: Session,
     stage: Stage,
+    uses_service: bool,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -40,15 +42,14 @@ enum Stage {
     #[default]
     Enqueuing,
     Waiting,
+    /// The Lock service has granted the lock. The client needs the revision of its key.
+    Granted,
     /// With the create revision of its key.
     Holding(i64),
 }
 
 impl Workload for Contender {
     fn next(&mut self, context: &mut Context<'_>) -> Option<Request> {
-        if context.now_us > LEASES_TO_US {
-            return None;
-        }
         if let Stage::Holding(token) = self.stage
             && context.rng.one_in(3)
             && let Some(request) = self.stop_holding(token, context)
@@ -56,9 +57,16 @@ impl Workload for Contender {
             return Some(request);
         }
         if let Some(request) = self.session.due_request(context) {
+            if matches!(request, Request::LeaseGrant { .. }) {
+                self.uses_service = context.rng.one_in(2);
+            }
             return Some(request);
         }
         Some(Request::Kv(match self.stage {
+            Stage::Enqueuing if self.uses_service => {
+                return Some(Request::Lock(self.session.lease));
+            }
+            Stage::Granted => Op::RequestRange(requests::range(self.key(), Bytes::new())),
             Stage::Enqueuing => {
                 self.if_created_at(0, requests::put(self.key(), Bytes::new(), self.session.lease))
             }
@@ -83,7 +91,15 @@ impl Workload for Contender {
         match (self.stage, response) {
             _ if self.session.until_us == 0 => self.stage = Stage::Enqueuing,
             (Stage::Enqueuing, Response::Kv(..)) => self.stage = Stage::Waiting,
-            (Stage::Waiting, Response::Kv(_, OpResponse::ResponseRange(range))) => {
+            (Stage::Enqueuing, Response::Done) => {
+                context.counters.reach("lock granted by the service");
+                self.stage = Stage::Granted;
+                return Ok(0);
+            }
+            (
+                Stage::Waiting | Stage::Granted,
+                Response::Kv(_, OpResponse::ResponseRange(range)),
+            ) => {
                 if let Some(oldest) = range.kvs.first().filter(|kv| kv.key == self.key()) {
                     context.counters.reach("lock acquired");
                     self.stage = Stage::Holding(oldest.create_revision);
@@ -122,6 +138,6 @@ impl Contender {
     }
 
     fn key(&self) -> Bytes {
-        format!("lock/{:x}", self.session.lease).into()
+        format!("{LOCK}/{:x}", self.session.lease).into()
     }
 }

@@ -12,22 +12,22 @@ mod space;
 mod users;
 mod watches;
 
+use std::cell::Cell;
+
 use api::Error;
 use platform::{Rng, SeededRng};
 use raftpb::MemberId;
 
+pub(crate) use self::requests::{delete, put, range};
 pub(crate) use self::watches::Watcher;
+use crate::CLIENTS_TO_US;
 use crate::calls::{Call, Login, ROOT, Reply, Request, Response};
-use crate::properties::{Checked, Properties};
+use crate::properties::{Checked, Observation, Properties};
 use crate::report::Counters;
 use crate::settings::Settings;
-use crate::{CLIENTS_TO_US, MILLISECOND_US};
 
 /// The user of the clients that do not administer the cluster, and its role.
 const APPLICATION: &str = "application";
-
-/// Longest time between a reply and the next call, unless a workload has a reason for another.
-const THINK_US: u64 = 120 * MILLISECOND_US;
 
 /// The parts of the simulation that a workload uses.
 pub(crate) struct Context<'a> {
@@ -37,7 +37,7 @@ pub(crate) struct Context<'a> {
     pub properties: &'a mut Properties,
     pub counters: &'a mut Counters,
     /// The highest revision that a client has received.
-    pub revision: &'a mut i64,
+    pub revision: &'a Cell<i64>,
 }
 
 /// The behaviour of one client.
@@ -60,11 +60,14 @@ pub(crate) struct Client {
     user: &'static str,
     login: Option<Login>,
     must_log_in: bool,
-    /// A watch needs a token. A call may be pending, so the login is the next one.
-    lacks_token: bool,
 }
 
-/// The clients of a run. The first one is `root`, and makes calls to the end.
+/// A client for a burst of calls, which has root's login already.
+pub(crate) fn burst_client(login: Option<Login>, only_puts: bool) -> Client {
+    Client { login, ..Client::new(ROOT, keys::Keys::for_burst(only_puts)) }
+}
+
+/// The clients of a run.
 pub(crate) fn clients(settings: &Settings) -> Vec<Client> {
     let mut clients = vec![
         Client::new(ROOT, space::Space::default()),
@@ -89,7 +92,6 @@ impl Client {
         if context.now_us > CLIENTS_TO_US {
             return None;
         }
-        self.must_log_in |= std::mem::take(&mut self.lacks_token);
         if self.must_log_in {
             return Some(Call { request: Request::Authenticate(self.user.into()), login: None });
         }
@@ -115,7 +117,6 @@ impl Client {
             return Ok(0);
         }
         match reply {
-            Ok(Response::Kv(revision, _)) => *context.revision = *revision.max(context.revision),
             Err(Error::InvalidAuthToken) => {
                 context.counters.reach("token rejected");
                 self.must_log_in = true;
@@ -129,35 +130,22 @@ impl Client {
         self.workload.on_reply(reply, context)
     }
 
-    /// The token of its last login.
-    pub(crate) fn token(&self) -> Option<String> {
-        self.login.as_ref().map(|login| login.token.clone())
-    }
-
-    /// A member has refused a watch with that token. Its own calls show whether a token is invalid,
-    /// but some of them succeed without any.
-    pub(crate) fn on_refused_watch(&mut self) {
-        self.lacks_token = self.login.is_none();
-    }
-
     fn new(user: &'static str, workload: impl Workload + 'static) -> Client {
-        Client {
-            workload: Box::new(workload),
-            user,
-            login: None,
-            must_log_in: false,
-            lacks_token: false,
-        }
+        Client { workload: Box::new(workload), user, login: None, must_log_in: false }
     }
 }
 
 impl Context<'_> {
+    fn observe(&mut self, observation: Observation) {
+        self.properties.observe(self.now_us, observation);
+    }
+
     fn think_us(&mut self) -> u64 {
-        self.rng.below(THINK_US)
+        self.rng.below(self.settings.think_us)
     }
 
     /// A revision up to `distance` before the highest that a client has received.
     fn recent_revision(&mut self, distance: u64) -> i64 {
-        (*self.revision - self.rng.below(distance + 1) as i64).max(1)
+        (self.revision.get() - self.rng.below(distance + 1) as i64).max(1)
     }
 }

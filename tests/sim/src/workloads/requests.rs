@@ -28,17 +28,17 @@ pub(super) fn value(context: &mut Context<'_>, padding: u64) -> Bytes {
 }
 
 /// An empty `range_end` reads one key.
-pub(super) fn range(key: Bytes, range_end: Bytes) -> pb::RangeRequest {
+pub(crate) fn range(key: Bytes, range_end: Bytes) -> pb::RangeRequest {
     pb::RangeRequest { key, range_end, ..Default::default() }
 }
 
 /// Lease 0 is none.
-pub(super) fn put(key: Bytes, value: Bytes, lease: i64) -> Op {
+pub(crate) fn put(key: Bytes, value: Bytes, lease: i64) -> Op {
     Op::RequestPut(pb::PutRequest { key, value, lease, ..Default::default() })
 }
 
 /// An empty `range_end` deletes one key.
-pub(super) fn delete(key: Bytes, range_end: Bytes, prev_kv: bool) -> Op {
+pub(crate) fn delete(key: Bytes, range_end: Bytes, prev_kv: bool) -> Op {
     Op::RequestDeleteRange(pb::DeleteRangeRequest { key, range_end, prev_kv })
 }
 

@@ -60,13 +60,14 @@ impl Workload for Space {
         match (self.last, reply) {
             (Some(Step::ListAlarms), Ok(Response::Alarms(alarms))) => {
                 self.plan(alarms, context);
-                return Ok(context.rng.below(PAUSE_US));
+                let pause_us = if self.plan.is_empty() { context.think_us() } else { 0 };
+                return Ok(pause_us + context.rng.below(PAUSE_US));
             }
             (Some(Step::Compact), _) => return Ok(PAUSE_US),
             (Some(Step::Disarm(_)), Ok(_)) => context.counters.reach("alarm disarmed"),
             _ => {}
         }
-        Ok(context.think_us())
+        Ok(context.rng.below(PAUSE_US / 4))
     }
 
     fn member(&self) -> Option<MemberId> {
@@ -85,10 +86,10 @@ impl Space {
             self.plan.extend(members.clone().map(|member| Step::Defragment(Some(member))));
             self.plan.extend(members.map(Step::Disarm));
         } else if context.now_us < FAULTS_TO_US {
-            match context.rng.below(32) {
-                0 => self.plan.push_back(Step::Delete),
-                1..4 => self.plan.push_back(Step::Defragment(None)),
-                4 => self.plan.push_back(Step::Fill),
+            match context.rng.below(20) {
+                0 | 1 => self.plan.push_back(Step::Delete),
+                2..4 => self.plan.push_back(Step::Defragment(None)),
+                4 => self.plan.extend([Step::Fill; 3]),
                 5..8 if context.settings.quota_bytes.is_some() => self.plan.extend([Step::Fill; 6]),
                 _ => {}
             }

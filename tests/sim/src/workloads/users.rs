@@ -17,7 +17,7 @@ use crate::settings::pick;
 use crate::{FAULTS_TO_US, SECOND_US};
 
 /// Longest time between two changes.
-const PAUSE_US: u64 = 3 * SECOND_US;
+const PAUSE_US: u64 = 6 * SECOND_US;
 
 pub(super) struct Users {
     /// The first one is repeated until it is done.
@@ -67,7 +67,7 @@ impl Workload for Users {
         if let Ok(_) | Err(PermissionNotGranted | RoleAlreadyExists | UserAlreadyExists) = reply {
             self.plan.pop_front();
         }
-        Ok(if self.plan.is_empty() { context.rng.below(PAUSE_US) } else { context.think_us() })
+        Ok(context.rng.below(if self.plan.is_empty() { PAUSE_US } else { PAUSE_US / 20 }))
     }
 }
 

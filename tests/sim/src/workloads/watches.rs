@@ -10,7 +10,7 @@ use platform::Rng;
 
 use super::Context;
 use super::requests::{KEYS_BEGIN, KEYS_END, any_key};
-use crate::properties::{Checked, Delivery, Violation, revision_of};
+use crate::properties::{Checked, Observation, Violation, revision_of};
 use crate::settings::pick;
 
 const WATCHES: usize = 2;
@@ -34,22 +34,23 @@ struct Watch {
     is_created: bool,
     /// The events of a response that is not complete yet.
     fragments: Vec<Event>,
-    delivery: Delivery,
+    /// Its number in observations.
+    number: u64,
 }
 
 impl Watcher {
     /// Creates all watches on a new stream.
-    pub(crate) fn connect(&mut self, context: &mut Context<'_>) -> Checked {
+    pub(crate) fn connect(&mut self, context: &mut Context<'_>) {
         self.requests.clear();
         while self.watches.len() < WATCHES {
             self.watches.push(Watch::new(0, context));
         }
-        (0..WATCHES).try_for_each(|place| self.create(place, context))
+        (0..WATCHES).for_each(|place| self.create(place, context));
     }
 
     /// Sometimes requests progress, or cancels a watch in order to resume it.
     pub(crate) fn disturb(&mut self, context: &mut Context<'_>) {
-        match context.rng.below(60) {
+        match context.rng.below(20) {
             0 => self.cancel(self.last_id),
             1..4 => self.requests.push(WatchRequest::ProgressRequest(Default::default())),
             _ => {}
@@ -69,7 +70,7 @@ impl Watcher {
         }
         if id == WHOLE_STREAM {
             for watch in self.watches.iter_mut().filter(|watch| watch.is_created) {
-                watch.take(response.clone(), context)?;
+                watch.take(response.clone(), context);
             }
             return Ok(true);
         }
@@ -82,14 +83,14 @@ impl Watcher {
         };
         let is_cancelled = response.canceled;
         let compacted = response.compact_revision;
-        self.watches[place].take(response, context)?;
+        self.watches[place].take(response, context);
         if compacted != 0 {
             context.counters.reach("watch compacted");
             self.cancel(id);
             self.watches[place] = Watch::new(pick(context.rng, &[0, compacted]), context);
         }
         if is_cancelled {
-            self.create(place, context)?;
+            self.create(place, context);
         }
         Ok(true)
     }
@@ -99,23 +100,23 @@ impl Watcher {
         std::mem::take(&mut self.requests)
     }
 
-    /// Checks that no event is outstanding.
-    pub(crate) fn check_complete(&self, context: &Context<'_>) -> Checked {
-        let model = &context.properties.model;
-        self.watches.iter().try_for_each(|watch| watch.delivery.check_complete(model))
+    /// Has the properties check that no event is outstanding.
+    pub(crate) fn expect_complete(&self, context: &mut Context<'_>) {
+        for watch in &self.watches {
+            context.observe(Observation::WatchIsComplete(watch.number));
+        }
     }
 
-    fn create(&mut self, place: usize, context: &mut Context<'_>) -> Checked {
+    fn create(&mut self, place: usize, context: &mut Context<'_>) {
         let watch = &mut self.watches[place];
         if std::mem::take(&mut watch.is_created) {
             context.counters.reach("watch resumed");
-            watch.delivery.resume(watch.request.start_revision, &context.properties.model)?;
+            context.observe(Observation::WatchResumes(watch.number, watch.request.start_revision));
         }
         self.last_id += 1;
         watch.request.watch_id = self.last_id;
         watch.fragments.clear();
         self.requests.push(WatchRequest::CreateRequest(watch.request.clone()));
-        Ok(())
     }
 
     fn cancel(&mut self, watch_id: i64) {
@@ -142,8 +143,10 @@ impl Watch {
             fragment: context.rng.one_in(2),
             watch_id: 0,
         };
+        let number = context.properties.new_number();
+        context.observe(Observation::WatchBegins(number, request.clone()));
         Watch {
-            delivery: Delivery::new(&request),
+            number,
             request,
             resumes_from_header: context.rng.one_in(2),
             is_created: false,
@@ -151,14 +154,13 @@ impl Watch {
         }
     }
 
-    fn take(&mut self, mut response: pb::WatchResponse, context: &mut Context<'_>) -> Checked {
+    fn take(&mut self, mut response: pb::WatchResponse, context: &mut Context<'_>) {
         self.fragments.append(&mut response.events);
         if response.fragment {
             context.counters.reach("watch fragment");
-            return Ok(());
+            return;
         }
         response.events = std::mem::take(&mut self.fragments);
-        self.delivery.check(&response, &context.properties.model)?;
         context.counters.events += response.events.len() as u64;
         let header = response.header.map_or(0, |header| header.revision);
         let start = &mut self.request.start_revision;
@@ -173,6 +175,6 @@ impl Watch {
             context.counters.reach("watch progress");
         }
         self.is_created = true;
-        Ok(())
+        context.observe(Observation::WatchResponse(self.number, response));
     }
 }

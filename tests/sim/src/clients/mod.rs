@@ -1,0 +1,130 @@
+//! The tasks that run the workloads: to which member a call or a watch stream goes, and when it is
+//! given up.
+
+mod channel;
+mod connection;
+mod methods;
+mod streams;
+
+use std::rc::Rc;
+
+use api::etcdserverpb as pb;
+use futures::future::join_all;
+use simkernel::MachineId;
+
+pub(crate) use self::channel::Channel;
+use crate::calls::is_transient;
+use crate::properties::Observation;
+use crate::workloads::{self, Client, Context};
+use crate::world::World;
+use crate::{CLIENTS_TO_US, MILLISECOND_US, SECOND_US};
+
+/// Clients with a watch stream.
+const WATCHERS: usize = 3;
+
+/// Shortest time until a client tries again after a member could not serve it.
+const RETRY_US: u64 = 100 * MILLISECOND_US;
+
+/// Longest time between two comparisons of the members' hashes.
+const HASH_PAUSE_US: u64 = 12 * SECOND_US;
+
+/// Starts all clients.
+pub(crate) fn start(world: &Rc<World>) {
+    // Calls of several clients share a connection.
+    let channels = [Channel::new(world), Channel::new(world)];
+    for (client, channel) in
+        workloads::clients(&world.settings).into_iter().zip(channels.iter().cycle())
+    {
+        world.spawn(make_calls(channel.clone(), client));
+    }
+    for _ in 0..WATCHERS {
+        world.spawn(streams::watch(channels[0].clone()));
+    }
+    world.spawn(compare_hashes_often(channels[1].clone()));
+}
+
+/// Starts many clients at once that make a few calls each, without pauses, to this member or to any.
+pub(crate) fn burst(world: &Rc<World>, machine: Option<MachineId>, clients: u64, calls: u64) {
+    let channel = Channel::new(world);
+    let only_puts = world.one_in(3);
+    for _ in 0..clients {
+        let mut client = workloads::burst_client(world.root.borrow().clone(), only_puts);
+        let channel = channel.clone();
+        world.spawn(async move {
+            for _ in 0..calls {
+                make_call(&channel, &mut client, machine).await;
+            }
+        });
+    }
+}
+
+/// Has the properties compare the hashes of all members for a revision. Returns how many have one.
+pub(crate) async fn compare_hashes(
+    channel: &Channel,
+    machines: &[MachineId],
+    revision: i64,
+) -> usize {
+    let hashes = machines.iter().map(async |machine| {
+        let request = pb::HashKvRequest { revision };
+        let hash = channel.administer(*machine, "etcdserverpb.Maintenance/HashKV", &request).await;
+        channel.world.observe(Observation::Hash(*machine, hash.ok()?));
+        Some(())
+    });
+    join_all(hashes).await.into_iter().flatten().count()
+}
+
+/// Any member, also one that is down.
+pub(crate) fn any_member(world: &World) -> MachineId {
+    let supervised = world.cluster.borrow().supervised();
+    if supervised.is_empty() { 1 } else { world.pick(&supervised) }
+}
+
+async fn make_calls(channel: Channel, mut client: Client) {
+    let world = &channel.world;
+    let mut pause_us = world.between(SECOND_US..2 * SECOND_US);
+    while world.now_us() + pause_us < CLIENTS_TO_US {
+        world.sleep(pause_us).await;
+        pause_us = make_call(&channel, &mut client, None).await;
+    }
+}
+
+/// Returns the pause before the next call.
+async fn make_call(channel: &Channel, client: &mut Client, machine: Option<MachineId>) -> u64 {
+    let world = &channel.world;
+    let Some(call) = with_context(world, |context| client.next(context)) else {
+        return CLIENTS_TO_US;
+    };
+    let required = client
+        .member()
+        .and_then(|id| Some(world.properties.borrow().logs.membership().seats.get(&id.0)?.machine));
+    let reply = channel.call(required.or(machine).unwrap_or_else(|| any_member(world)), call).await;
+    let pause_us = with_context(world, |context| client.on_reply(&reply, context));
+    let least_us = if reply.as_ref().is_err_and(is_transient) { RETRY_US } else { 0 };
+    let pause_us = pause_us.map_err(|violation| world.check(Err(violation)));
+    pause_us.unwrap_or(0).max(least_us)
+}
+
+async fn compare_hashes_often(channel: Channel) {
+    let world = &channel.world;
+    while world.has_faults() {
+        world.sleep(world.between(0..HASH_PAUSE_US)).await;
+        // A member has stored the hash of a compaction, and computes any other.
+        let compacted = world.properties.borrow().compacted();
+        let revision = if world.one_in(2) { compacted.max(1) } else { world.revision.get() };
+        let machines = world.cluster.borrow().supervised();
+        if compare_hashes(&channel, &machines, revision).await > 1 {
+            world.reach("hashes compared");
+        }
+    }
+}
+
+fn with_context<T>(world: &World, act: impl FnOnce(&mut Context<'_>) -> T) -> T {
+    act(&mut Context {
+        now_us: world.now_us(),
+        settings: &world.settings,
+        rng: &mut world.rng.borrow_mut(),
+        properties: &mut world.properties.borrow_mut(),
+        counters: &mut world.counters.borrow_mut(),
+        revision: &world.revision,
+    })
+}

@@ -1,0 +1,68 @@
+//! The deliberate faults of [`Breakage`] that happen at one moment.
+
+use std::path::Path;
+use std::rc::Rc;
+
+use api::etcdserverpb as pb;
+use api::etcdserverpb::alarm_request::AlarmAction;
+use bytes::Bytes;
+
+use super::conditions::impose;
+use super::crashes::{Crash, crash};
+use crate::calls::Request;
+use crate::clients::Channel;
+use crate::cluster::{DATABASE, Effect};
+use crate::world::World;
+use crate::{Breakage, FAULTS_TO_US, SECOND_US, workloads};
+
+/// The first members have elected a leader by then.
+const AT_US: u64 = 3 * SECOND_US;
+
+/// No workload writes this key or this value.
+const MARKED: Bytes = Bytes::from_static(b"marked record");
+
+pub(super) async fn run(world: Rc<World>) {
+    world.sleep(AT_US).await;
+    let channel = Channel::new(&world);
+    match world.options.breakage {
+        Breakage::NoSync => {
+            for machine in 1..=world.settings.members {
+                crash(&world, machine, Crash::PowerCut, 0);
+            }
+        }
+        Breakage::FalseAlarm => {
+            let alarm = pb::AlarmRequest {
+                action: AlarmAction::Activate.into(),
+                alarm: pb::AlarmType::Nospace.into(),
+                member_id: 1,
+            };
+            // Another seed is tried if a fault prevents it.
+            let _ = channel.call_as_root(1, Request::Alarm(alarm)).await;
+        }
+        Breakage::ChangedRecord => {
+            let _ = channel
+                .call_as_root(1, Request::Kv(workloads::put("marked".into(), MARKED, 0)))
+                .await;
+            world.sleep(2 * SECOND_US).await;
+            change_record(&world);
+        }
+        Breakage::Stuck => {
+            let effects = vec![Effect::Pause(1), Effect::Pause(2)];
+            impose(&world, Vec::new(), effects, FAULTS_TO_US).await;
+        }
+        _ => {}
+    }
+}
+
+fn change_record(world: &World) {
+    let disk = world.cluster.borrow().nodes[&1].disk.clone();
+    let path = Path::new(DATABASE);
+    let content = platform::read_all(&disk, path, u64::MAX).unwrap_or_default();
+    let written = disk.inode(path).map(|inode| disk.written(inode.number)).unwrap_or_default();
+    let used = &content[..written.last().map_or(0, |chunk| chunk.end as usize)];
+    for (bytes, offset) in used.windows(MARKED.len()).zip(0..) {
+        if bytes == MARKED {
+            world.kernel.borrow_mut().damage(1, path, offset, 1).expect("the file was just read");
+        }
+    }
+}

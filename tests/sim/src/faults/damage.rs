@@ -1,0 +1,64 @@
+//! Flips a bit in a file of a member, which may then stop, but must not serve anything wrong.
+//!
+//! In the database only the first bytes of a page are damaged. etcd's format has no checksum for keys
+//! and values, so only a comparison of the members' hashes can find a change of these.
+
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use platform::{Disk as _, OpenMode};
+use simkernel::MachineId;
+use testplatform::MemDisk;
+
+use super::crashes::{self, Crash};
+use crate::SECOND_US;
+use crate::cluster::{DATABASE, INDEX_CACHE, SNAP, WAL};
+use crate::world::World;
+
+/// A page begins with its number.
+const PAGE_NUMBER_BYTES: u64 = 8;
+
+pub(crate) fn damage(world: &Rc<World>, machine: MachineId) {
+    let disk = world.cluster.borrow().nodes[&machine].disk.clone();
+    let paths = match world.between(0..6) {
+        0..3 => files(&disk, WAL, ".wal"),
+        3 => files(&disk, SNAP, ".snap"),
+        4 => vec![INDEX_CACHE.into()],
+        _ => vec![DATABASE.into()],
+    };
+    let Some(path) = paths.get(world.between(0..paths.len() as u64) as usize) else { return };
+    let Some(offset) = choose_byte(world, &disk, path) else { return };
+    let bits = 1 << world.between(0..8);
+    let damaged = world.kernel.borrow_mut().damage(machine, path, offset, bits);
+    damaged.expect("the file was just read");
+    world.headline(format_args!("fault: n{machine} has {} damaged at {offset}", path.display()));
+    world.reach("file damaged");
+    world.counters.borrow_mut().faults += 1;
+    // A cache is never needed.
+    world.cluster.borrow_mut().node(machine).is_damaged = path != Path::new(INDEX_CACHE);
+    if !world.one_in(3) {
+        crashes::crash(world, machine, Crash::Kill, world.between(0..SECOND_US));
+    }
+}
+
+fn files(disk: &MemDisk, folder: &str, extension: &str) -> Vec<PathBuf> {
+    let names = disk.read_dir(Path::new(folder)).unwrap_or_default();
+    let names = names.iter().filter(|name| name.ends_with(extension));
+    names.map(|name| Path::new(folder).join(name)).collect()
+}
+
+fn choose_byte(world: &World, disk: &MemDisk, path: &Path) -> Option<u64> {
+    let chunks = disk.written(disk.inode(path).ok()?.number);
+    // Often the last one, where damage resembles a torn write.
+    let first = if world.one_in(3) { chunks.len().checked_sub(1)? } else { 0 };
+    let chunk = chunks.get(world.between(first as u64..chunks.len() as u64) as usize)?;
+    let mut bytes = vec![0; (chunk.end - chunk.start) as usize];
+    disk.open(path, OpenMode::Read).ok()?.read_exact_at(&mut bytes, chunk.start).ok()?;
+    if path == Path::new(DATABASE) {
+        // Otherwise the chunk continues a large page.
+        let is_page = bytes.starts_with(&(chunk.start / bytes.len() as u64).to_le_bytes());
+        return is_page.then(|| chunk.start + world.between(0..PAGE_NUMBER_BYTES));
+    }
+    let used = bytes.iter().rposition(|byte| *byte != 0)? as u64 + 1;
+    Some(chunk.start + world.between(0..used))
+}
