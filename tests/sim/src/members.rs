@@ -223,13 +223,16 @@ fn command(world: &World, machine: MachineId) -> Command {
     };
     Command {
         arguments,
-        environment: vec![
+        environment: [
             format!("GOMEMLIMIT={}", settings.memory),
             // New memory costs the host page faults, so the allocator is told to keep what it has.
             "MALLOC_ARENA_MAX=1".to_owned(),
             "MALLOC_MMAP_THRESHOLD_=33554432".to_owned(),
             "MALLOC_TRIM_THRESHOLD_=1073741824".to_owned(),
-        ],
+        ]
+        .into_iter()
+        .chain(world.subject.environment.clone())
+        .collect(),
         data: settings.limits.iter().map(|(name, value)| (address(name), *value)).collect(),
     }
 }

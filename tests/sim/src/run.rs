@@ -76,8 +76,9 @@ fn take(world: &Rc<World>, notice: Notice) {
             }
         }
         Notice::Wrote { machine, path, file, offset, bytes } => {
-            world.properties.borrow_mut().logs.on_write(machine, &path, file, offset, &bytes);
-            faults::on_write(world, machine, file, offset, &bytes);
+            if world.properties.borrow_mut().logs.on_write(machine, &path, file, offset, &bytes) {
+                faults::on_write(world, machine, file, offset, &bytes);
+            }
         }
         Notice::Synced { machine, file } => {
             let disk = world.cluster.borrow().nodes[&machine].disk.clone();

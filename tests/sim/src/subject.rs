@@ -20,6 +20,8 @@ const NAME_OFFSET: usize = 16;
 
 /// A build of `quorate`.
 pub struct Subject {
+    /// Further variables for its processes, as `NAME=value`.
+    pub environment: Vec<String>,
     pub(crate) program: Program,
     /// The addresses of their values, by name. A mark may have several copies.
     pub(crate) marks: BTreeMap<u64, String>,
@@ -42,6 +44,7 @@ impl Subject {
         let lines = program.lines(is_stalled).with_context(cannot)?;
         let limits = records(&program, marks::LIMIT_TAG).into_iter();
         Ok(Subject {
+            environment: Vec::new(),
             marks: records(&program, marks::MARK_TAG),
             limits: limits.map(|(address, name)| (name, address)).collect(),
             places: if lines.is_empty() { functions(&program) } else { files(&lines) },

@@ -98,7 +98,15 @@ impl Registers {
     /// The number of the system call, and its arguments.
     pub(crate) fn call(&self) -> (i64, [u64; 6]) {
         let value = |register: c_int| self.general[register as usize];
-        (value(REG_RAX) as i64, [REG_RDI, REG_RSI, REG_RDX, REG_R10, REG_R8, REG_R9].map(value))
+        let arguments = [
+            value(REG_RDI),
+            value(REG_RSI),
+            value(REG_RDX),
+            value(REG_R10),
+            value(REG_R8),
+            value(REG_R9),
+        ];
+        (value(REG_RAX) as i64, arguments)
     }
 
     pub(crate) fn set_result(&mut self, result: u64) {

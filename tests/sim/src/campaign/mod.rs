@@ -52,6 +52,9 @@ struct Arguments {
     /// The member's program [default: `quorate` next to this one]
     #[arg(long)]
     program: Option<PathBuf>,
+    /// A variable for the members, such as RUST_BACKTRACE=1
+    #[arg(long = "env", value_name = "NAME=VALUE")]
+    environment: Vec<String>,
     /// Be a job: run every nth seed, and print JSON
     #[arg(long, hide = true)]
     stride: Option<usize>,
@@ -71,7 +74,12 @@ pub fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let own_path = std::env::current_exe().context("the path of this program is unknown")?;
     let program = arguments.program.clone().unwrap_or(own_path.with_file_name("quorate"));
-    let subject = Rc::new(Subject::read(&program)?);
+    let mut subject = Subject::read(&program)?;
+    subject.environment = arguments.environment.clone();
+    let subject = Rc::new(subject);
+    // The arguments on which a trace depends, besides its seed.
+    let mut common = vec![format!("--program={}", program.display())];
+    common.extend(subject.environment.iter().map(|variable| format!("--env={variable}")));
     let count = if arguments.days.is_some() { u64::MAX } else { arguments.seeds };
     let seeds = arguments.first..arguments.first.saturating_add(count);
     if let Some(stride) = arguments.stride {
@@ -110,11 +118,11 @@ pub fn main() -> Result<()> {
         coverage = summary::coverage(&subject, &folder);
     } else {
         let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
-        run_jobs(&own_path, &program, seeds, arguments.jobs.unwrap_or(cores).max(1), &mut take)?;
+        run_jobs(&own_path, &common, seeds, arguments.jobs.unwrap_or(cores).max(1), &mut take)?;
     }
     writeln!(std::io::stdout(), "{coverage}{summary}")?;
     if let Some(seed) = failed.first() {
-        let command = repeat_command(&own_path, &program, *seed);
+        let command = format!("{} {} --seed={seed} --trace", own_path.display(), common.join(" "));
         bail!("{} of the seeds failed; to repeat the first: {command}", failed.len());
     }
     summary.check_reached(&subject)
@@ -135,15 +143,10 @@ pub fn run_seed(subject: &Rc<Subject>, seed: u64, print: bool) -> Outcome {
     Outcome { result, seed, cpu_seconds }
 }
 
-/// The command that repeats a seed. A trace depends on the build of the member.
-pub fn repeat_command(simulation: &Path, program: &Path, seed: u64) -> String {
-    format!("{} --program {} --seed {seed} --trace", simulation.display(), program.display())
-}
-
 /// Passes the outcomes of the seeds to `take`, until that returns false.
 fn run_jobs(
     own_path: &Path,
-    program: &Path,
+    common: &[String],
     seeds: std::ops::Range<u64>,
     count: u64,
     take: &mut dyn FnMut(Outcome) -> bool,
@@ -152,8 +155,7 @@ fn run_jobs(
     let mut jobs: Vec<Child> = Vec::new();
     for first in seeds.clone().take(count as usize) {
         let mut job = Command::new(own_path)
-            .arg("--program")
-            .arg(program)
+            .args(common)
             .args([format!("--first={first}"), format!("--seeds={}", seeds.end - first)])
             .arg(format!("--stride={count}"))
             .stdout(Stdio::piped())

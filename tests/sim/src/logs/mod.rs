@@ -51,6 +51,7 @@ struct Synced {
 }
 
 impl Logs {
+    /// Returns whether the write appends to the log.
     pub(crate) fn on_write(
         &mut self,
         machine: MachineId,
@@ -58,12 +59,14 @@ impl Logs {
         file: u64,
         offset: u64,
         bytes: &[u8],
-    ) {
-        // That is the copy of a segment with a torn tail.
-        if !path.contains("broken") {
-            let log = self.members.entry(machine).or_default();
-            log.unsynced.entry(file).or_default().write(offset, bytes);
+    ) -> bool {
+        let unsynced = self.members.entry(machine).or_default().unsynced.entry(file).or_default();
+        // A start copies a segment with a torn tail, and writes one again whose sync has failed.
+        let is_copy = path.ends_with(".broken") || (path.ends_with(".wal") && unsynced.has(offset));
+        if !is_copy {
+            unsynced.write(offset, bytes);
         }
+        !is_copy
     }
 
     /// The process of a member has ended. The next one may cut off what was not synced.

@@ -46,6 +46,11 @@ struct Snapshot {
 }
 
 impl Unsynced {
+    /// Whether this offset was written before.
+    pub(super) fn has(&self, offset: u64) -> bool {
+        offset < self.offset + self.bytes.len() as u64
+    }
+
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) {
         match offset.checked_sub(self.offset).filter(|kept| *kept <= self.bytes.len() as u64) {
             Some(kept) => self.bytes.truncate(kept as usize),
@@ -60,7 +65,9 @@ impl Unsynced {
             let mut found = vec![0; self.bytes.len()];
             let len = open(disk, file).and_then(|file| file.read_at(&mut found, self.offset).ok());
             let pairs = self.bytes.iter().zip(&found[..len.unwrap_or(0)]);
-            self.bytes.truncate(pairs.take_while(|(written, found)| written == found).count());
+            let kept = pairs.take_while(|(written, found)| written == found).count();
+            // The next start cuts off a part of a record.
+            self.bytes.truncate(read(&self.bytes[..kept]).1);
         }
         let (records, len) = read(&self.bytes);
         self.bytes.drain(..len);

@@ -1,12 +1,12 @@
 //! Reads the request of the API from an entry of the log, which has etcd's format.
 
-use api::etcdserverpb::InternalRaftRequest;
 use api::etcdserverpb::request_op::Request as Op;
+use api::etcdserverpb::{InternalRaftRequest, TxnRequest};
 use prost::Message as _;
 use raftpb::{Entry, EntryType};
 
 use super::Caller;
-use crate::calls::{AuthChange, Request};
+use crate::calls::{AuthChange, Request, ops};
 
 /// `None` for entries that change nothing in the model: conf changes, the first one of a term, and
 /// logins.
@@ -23,7 +23,7 @@ pub(super) fn request_of(entry: &Entry) -> Option<(Request, Caller)> {
     } else if let Some(delete) = logged.delete_range {
         Request::Kv(Op::RequestDeleteRange(delete))
     } else if let Some(txn) = logged.txn {
-        Request::Kv(Op::RequestTxn(txn))
+        Request::Kv(Op::RequestTxn(disclosed(&txn)))
     } else if let Some(compaction) = logged.compaction {
         Request::Compact(compaction.revision)
     } else if let Some(grant) = logged.lease_grant {
@@ -36,6 +36,14 @@ pub(super) fn request_of(entry: &Entry) -> Option<(Request, Caller)> {
         Request::Auth(auth_change_of(logged)?)
     };
     Some((request, caller))
+}
+
+/// A member encloses some transactions in another one without comparisons, which no client sends.
+fn disclosed(txn: &TxnRequest) -> TxnRequest {
+    match ops(&txn.success).next() {
+        Some(Op::RequestTxn(inner)) if txn.compare.is_empty() => inner.clone(),
+        _ => txn.clone(),
+    }
 }
 
 fn auth_change_of(logged: InternalRaftRequest) -> Option<AuthChange> {

@@ -48,6 +48,11 @@ impl Users {
         self.is_enabled && self.users.get(user).is_some_and(|user| user.tokens_from > position)
     }
 
+    /// Whether there has ever been a change.
+    pub(crate) fn has_changed(&self) -> bool {
+        self.changes > 0
+    }
+
     /// Whether calls need a login.
     pub(crate) fn is_enabled(&self) -> bool {
         self.is_enabled

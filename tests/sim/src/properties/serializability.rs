@@ -70,6 +70,12 @@ impl Serializability {
             // A member loses tokens at a restart.
             (_, Err(Error::InvalidAuthToken)) if call.login.is_some() => return Ok(0),
             (request, Err(Error::NoSpace)) if may_be_full && !request.is_read() => return Ok(0),
+            // A member has applied a change of users or roles during the read, perhaps an old one.
+            (request, Err(Error::AuthOldRevision))
+                if request.is_read() && model.latest().users.has_changed() =>
+            {
+                return Ok(0);
+            }
             // A grant may be no step, or two. The calls that it allows or denies check it.
             (Request::Auth(AuthChange::RoleGrantPermission(..)), _) => return Ok(0),
             (Request::Kv(Op::RequestRange(range)), _) if range.serializable => {
