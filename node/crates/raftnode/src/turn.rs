@@ -412,6 +412,14 @@ pub struct SoftState {
     pub term: u64,
 }
 
+impl SoftState {
+    /// The last term in which this member is sure never to lead from now on. That stays true however
+    /// old this state is: a candidate may have won its term meanwhile.
+    pub fn last_lost_term(self) -> u64 {
+        self.term - u64::from(matches!(self.role, Role::Candidate | Role::Leader))
+    }
+}
+
 /// A message that the admission check has rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refused {
@@ -444,4 +452,16 @@ pub enum Stop {
     /// caller must do so until a majority of the remaining voters has applied the removal.
     #[error("the conf change at index {index} has removed this member")]
     Removed { index: u64 },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_candidate_has_not_lost_its_term() {
+        let lost = |role| SoftState { leader: None, role, term: 11 }.last_lost_term();
+        assert_eq!([Role::Candidate, Role::Leader].map(lost), [10, 10]);
+        assert_eq!([Role::Follower, Role::PreCandidate].map(lost), [11, 11]);
+    }
 }

@@ -155,9 +155,8 @@ async fn demote_lessor(member: Arc<Member>) {
     let mut leadership = member.progress.leadership();
     while leadership.changed().await.is_ok() {
         let soft = *leadership.borrow_and_update();
-        let leads = soft.role == raftnode::Role::Leader;
-        let lost = soft.term - u64::from(leads);
-        member.state.get().lessor.demote(lost);
+        // The applier may have promoted the lessor since this state was read.
+        member.state.get().lessor.demote(soft.last_lost_term());
     }
 }
 
