@@ -41,6 +41,10 @@ use crate::url::PeerUrl;
 /// Idle connections of one peer: as many as the pipeline has POSTs in flight.
 const IDLE_PER_PEER_MAX: usize = 4;
 
+/// The kernel probes an idle connection this often. Only a probe shows the sender of a snapshot that
+/// its response will never come, and until then raft sends that peer no entries.
+const KEEPALIVE: Duration = Duration::from_secs(5);
+
 /// A connection to or from a peer.
 pub(crate) type PeerStream = TokioIo<tls::Stream<DeadlineStream>>;
 
@@ -415,9 +419,7 @@ pub(crate) fn set_options(socket: &Socket, user_timeout: Option<Duration>) {
         return;
     };
     let socket = socket2::SockRef::from(tcp);
-    let keepalive = socket2::TcpKeepalive::new()
-        .with_time(Duration::from_secs(30))
-        .with_interval(Duration::from_secs(10));
+    let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
     let outcome = tcp
         .set_nodelay(true)
         .and_then(|()| socket.set_tcp_keepalive(&keepalive))
