@@ -58,7 +58,6 @@ const LIMITS: &[(&str, &[u64])] = &[
     ("server::LOG_BYTES_MAX", &[0, 2 << 10, 64 << 10]),
     ("server::SNAPSHOT_CHUNK_BYTES", &[4 << 10, 32 << 10]),
     ("server::UNAPPLIED_MAX", &[20, 200]),
-    ("wal::SEGMENT_BYTES", &[8 << 10, 64 << 10, 256 << 10]),
 ];
 
 /// All members of a run have the same settings.
@@ -110,6 +109,8 @@ impl Settings {
             flags: draw_some(rng, FLAGS),
             limits: draw_some(rng, LIMITS),
         };
+        // Never the real size: a start copies a whole segment that has a torn tail.
+        settings.limits.push(("wal::SEGMENT_BYTES", pick(rng, &[8 << 10, 64 << 10, 1 << 20])));
         if breakage != Breakage::Nothing {
             settings.members = 3;
             settings.has_users = breakage == Breakage::ReadWithoutPermission;

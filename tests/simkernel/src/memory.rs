@@ -117,6 +117,10 @@ impl AddressSpace {
         let writable = libc::PROT_READ | libc::PROT_WRITE;
         space.map(base, SHORTCUTS.end, writable | libc::PROT_EXEC, None)?;
         space.map(base + HEAP.start, HEAP.end - HEAP.start, writable, None)?;
+        let heap = space.memory.pointer(base + HEAP.start, HEAP.end - HEAP.start).cast();
+        // Page faults are a tenth of the time of a simulation. Huge pages are only a hint.
+        // SAFETY: the advice changes no content.
+        unsafe { libc::madvise(heap, (HEAP.end - HEAP.start) as usize, libc::MADV_HUGEPAGE) };
         Ok(space)
     }
 

@@ -1,6 +1,5 @@
 //! Applies conf changes.
 
-use marks::mark;
 use membership::{Applied, Change, Membership};
 use prost::Message;
 use raftpb::conf::Member;
@@ -57,7 +56,6 @@ pub(crate) fn apply(
             (Ok(membership.members().cloned().collect()), Some(applied), None)
         }
         Err(error) => {
-            mark!("committed membership change is not valid");
             raft.node_id = 0;
             (Err(membership_error(&error)), None, Some(error))
         }

@@ -121,11 +121,12 @@ pub fn main() -> Result<()> {
         run_jobs(&own_path, &common, seeds, arguments.jobs.unwrap_or(cores).max(1), &mut take)?;
     }
     writeln!(std::io::stdout(), "{coverage}{summary}")?;
+    let reached = summary.check_reached(&subject);
     if let Some(seed) = failed.first() {
         let command = format!("{} {} --seed={seed} --trace", own_path.display(), common.join(" "));
         bail!("{} of the seeds failed; to repeat the first: {command}", failed.len());
     }
-    summary.check_reached(&subject)
+    reached
 }
 
 /// Runs a seed, and some seeds twice.
