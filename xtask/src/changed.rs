@@ -20,6 +20,7 @@ const HIDDEN_USES: &[(&str, &[&str])] = &[
     ("local", &["quorate"]),
     ("modelcheck", &["server", "workers"]),
     ("robustness", &["quorate"]),
+    ("sim", &["quorate"]),
     ("x509", &["jwt", "tls"]),
 ];
 

@@ -19,6 +19,7 @@ mod named_tests;
 mod pages;
 mod plain;
 mod pure;
+mod seams;
 mod statics;
 mod tokens;
 
@@ -35,6 +36,7 @@ pub(crate) fn command() -> Result<()> {
     problems.extend(crates::test_crates(&graph, &paths::workspace()));
     problems.extend(crates::architecture()?);
     problems.extend(pure::pure_crates(&graph)?);
+    problems.extend(seams::check()?);
     problems.extend(circles::check(&texts, &graph.roots));
     problems.extend(statics::check(&texts));
     problems.extend(crates::manifests(&graph));

@@ -10,7 +10,7 @@ use simkernel::{Command, End, Machine, MachineId};
 use crate::cluster::{CLIENT_PORT, DATA, Node, PEER_PORT, Stage, WAL, peer_url};
 use crate::properties::Observation;
 use crate::world::World;
-use crate::{Breakage, FAULTS_TO_US, MILLISECOND_US, SECOND_US};
+use crate::{Breakage, FAULTS_TO_US, MILLISECOND_US, SECOND_US, faults};
 
 /// The clock of a machine is off by at most this many millionths.
 pub(crate) const DRIFT_PPM_MAX: u64 = 10_000;
@@ -56,7 +56,9 @@ pub(crate) fn add_machine(world: &World) -> MachineId {
         kernel.link(added, other).delay_ns = world.settings.delay_us * 1000;
         kernel.link(other, added).delay_ns = world.settings.delay_us * 1000;
     }
+    drop(kernel);
     world.cluster.borrow_mut().nodes.insert(added, node);
+    faults::ambush_first_start(world, added);
     added
 }
 
@@ -159,6 +161,8 @@ pub(crate) fn on_log_line(world: &World, machine: MachineId, line: &str) {
         awaited.waker.wake_by_ref();
     }
     let node = cluster.node(machine);
+    // A member that catches up grows and shrinks its database between two syncs of its log.
+    world.properties.borrow_mut().alarms.measure(machine, &node.disk);
     if level != "info"
         && let Some(part) = ALARMING_LINES.iter().find(|part| message.contains(**part))
         && (!node.is_damaged || *part == "panicked")

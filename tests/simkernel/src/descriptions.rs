@@ -45,7 +45,6 @@ pub(crate) enum Object {
     /// A TCP socket that neither listens nor is connected yet.
     NewSocket {
         port: u16,
-        user_timeout_ns: u64,
     },
     Listener {
         machine: MachineId,

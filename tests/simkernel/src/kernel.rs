@@ -77,6 +77,7 @@ pub(crate) enum Event {
     Thread(ThreadId),
     Timer(DescriptionId),
     Transmit(SocketId),
+    Probe(SocketId),
     Owner(Waker),
 }
 
@@ -165,6 +166,7 @@ impl Kernel {
                 Event::Thread(thread) => self.run_thread(thread),
                 Event::Timer(timer) => self.expire(timer),
                 Event::Transmit(socket) => self.network.transmit(socket, at),
+                Event::Probe(socket) => self.network.probe(socket, at),
                 Event::Owner(waker) => self.wake_owner(&waker),
             }
             self.pass_on_network_signals();
@@ -220,6 +222,7 @@ impl Kernel {
         while let Some(signal) = self.network.signals.pop_front() {
             match signal {
                 Signal::Transmit { socket, at } => drop(self.schedule(at, Event::Transmit(socket))),
+                Signal::Probe { socket, at } => drop(self.schedule(at, Event::Probe(socket))),
                 Signal::Changed { description, events } => self.notify(description, events),
                 Signal::Wake(waker) => self.wake_owner(&waker),
             }

@@ -6,8 +6,9 @@
 //!            └───────── together at most the window ─────────┘
 //! ```
 //!
-//! Keep-alive probes, congestion control and the limit of a backlog are not simulated.
+//! Congestion control and the limit of a backlog are not simulated.
 
+mod keepalive;
 mod transmission;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -53,6 +54,7 @@ pub(crate) struct Network {
 
 pub(crate) enum Signal {
     Transmit { socket: SocketId, at: u64 },
+    Probe { socket: SocketId, at: u64 },
     Changed { description: DescriptionId, events: i32 },
     Wake(Waker),
 }
@@ -90,6 +92,7 @@ struct Socket {
     has_received_end: bool,
     waits_for_room: bool,
     retries: transmission::Retries,
+    keepalive: keepalive::KeepAlive,
 }
 
 enum Packet {
@@ -338,6 +341,7 @@ impl Network {
             has_received_end: false,
             waits_for_room: false,
             retries: transmission::Retries::default(),
+            keepalive: keepalive::KeepAlive::default(),
         }));
         first
     }

@@ -9,6 +9,10 @@ use crate::{FAULTS_TO_US, SECOND_US};
 /// The pipe of a log that nobody reads takes at most this much more.
 const PIPE_BYTES: u64 = 4 << 10;
 
+/// A leader waits 30 seconds for a silent connection with a snapshot, which is longer than the bound
+/// of liveness.
+const SILENCE_US: u64 = 15 * SECOND_US;
+
 /// Lets effects last for this time, but not beyond the end of the faults.
 pub(super) async fn impose(world: &World, sick: Vec<MachineId>, effects: Vec<Effect>, us: u64) {
     if !world.has_faults() {
@@ -22,7 +26,8 @@ pub(super) async fn impose(world: &World, sick: Vec<MachineId>, effects: Vec<Eff
     let mut cluster = world.cluster.borrow_mut();
     let condition = cluster.conditions.remove(&number).expect("only this task removes it");
     for machine in condition.sick {
-        cluster.node(machine).recovered_us = world.now_us();
+        let recovered_us = &mut cluster.node(machine).recovered_us;
+        *recovered_us = world.now_us().max(*recovered_us);
     }
     drop(cluster);
     world.headline(format_args!("  ends: {:?}", condition.effects));
@@ -40,7 +45,7 @@ pub(super) fn silence(world: &World, machine: MachineId, others: &[MachineId]) {
     for other in others.iter().chain([&CLIENTS]).filter(|_| !world.one_in(4)) {
         world.kernel.borrow_mut().silence(machine, *other);
     }
-    world.cluster.borrow_mut().node(machine).recovered_us = world.now_us();
+    world.cluster.borrow_mut().node(machine).recovered_us = world.now_us() + SILENCE_US;
 }
 
 /// Sets the wall clock of a machine forward or back.

@@ -9,10 +9,13 @@ use super::conditions::{impose, links};
 use crate::cluster::{DATA, LinkFault, SNAP, WAL};
 use crate::logs::records::{self, Record};
 use crate::world::World;
-use crate::{FAULTS_TO_US, SECOND_US, members};
+use crate::{Breakage, FAULTS_TO_US, SECOND_US, members};
 
 /// After this time Kubernetes kills a process that does not stop.
 const GRACE_US: u64 = 30 * SECOND_US;
+
+/// The file of a defragmentation.
+const DATABASE_COPY: &str = "/data/member/snap/db.tmp";
 
 const SECTOR_BYTES: u64 = 512;
 
@@ -44,11 +47,19 @@ pub(super) fn crash(world: &Rc<World>, machine: MachineId, crash: Crash, us: u64
     }
 }
 
+/// Interrupts the first start of a member, in one of several cases.
+pub(crate) fn ambush_first_start(world: &World, machine: MachineId) {
+    if world.one_in(12) && world.options.breakage == Breakage::Nothing {
+        let ambush = Ambush { prefix: DATA, from: None, after: world.between(0..40) };
+        world.kernel.borrow_mut().machine(machine).ambush = Some(ambush);
+    }
+}
+
 /// Most operations are writes and syncs of the log. Those after a change of a name belong to a new
 /// segment, a snapshot, a defragmentation or a cache.
 pub(super) fn lay_ambush(world: &World, machine: MachineId) {
     let ambush = Ambush {
-        prefix: world.pick(&[DATA, WAL, SNAP, SNAP]),
+        prefix: world.pick(&[DATA, WAL, SNAP, SNAP, DATABASE_COPY]),
         from: world.pick(&[None, Some(DiskOperation::Name), Some(DiskOperation::Name)]),
         after: world.between(0..world.pick(&[3, 12, 40])),
     };
@@ -56,7 +67,14 @@ pub(super) fn lay_ambush(world: &World, machine: MachineId) {
 }
 
 pub(crate) fn on_ambush(world: &Rc<World>, machine: MachineId) {
-    if world.has_faults() {
+    if !world.has_faults() {
+        return;
+    }
+    if world.one_in(3) {
+        use super::Fault::{FailingDisk, FullDisk, HangingDisk, Isolation};
+        let fault = world.pick(&[FailingDisk, FullDisk, HangingDisk, Isolation]);
+        world.spawn(super::cause(world.clone(), fault, machine));
+    } else {
         let kind = world.pick(&[Crash::Kill, Crash::PowerCut, Crash::PowerCut]);
         world.headline(format_args!("fault: {kind:?} of n{machine} in an ambush"));
         world.reach("ambush");

@@ -14,11 +14,12 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
 
+use futures::future::join;
 use simkernel::{DiskFault, DiskOperation, MachineId};
 
 use self::conditions::{impose, links};
 use self::crashes::Crash;
-pub(crate) use self::crashes::{on_ambush, on_write};
+pub(crate) use self::crashes::{ambush_first_start, on_ambush, on_write};
 pub(crate) use self::damage::damage;
 use crate::clients::{self, any_member};
 use crate::cluster::{AwaitedLine, CLIENTS, DATA, Effect, LinkFault, SNAP, WAL};
@@ -49,6 +50,8 @@ enum Fault {
     Ambush,
     /// All links of a member to its peers.
     Isolation,
+    /// The same for the leader, which gets more writes than the others can commit meanwhile.
+    LongTail,
     Partition,
     /// Some directions of some links of a member.
     BadLinks,
@@ -77,6 +80,7 @@ const FAULTS: &[Fault] = &[
     Fault::Ambush,
     Fault::Isolation,
     Fault::Isolation,
+    Fault::LongTail,
     Fault::Partition,
     Fault::BadLinks,
     Fault::BadLinks,
@@ -160,6 +164,7 @@ async fn cause(world: Rc<World>, fault: Fault, target: MachineId) {
         Fault::ClockJump => return conditions::move_clock(world, target),
         Fault::Burst => return,
         Fault::Isolation => (vec![target], links(&[target], &others, LinkFault::Cut)),
+        Fault::LongTail => return long_tail(world, us).await,
         Fault::Partition => {
             let (mut side, mut rest): (Vec<_>, Vec<_>) = all.iter().partition(|_| world.one_in(2));
             if side.len() > rest.len() {
@@ -189,6 +194,25 @@ async fn cause(world: Rc<World>, fault: Fault, target: MachineId) {
         }
     };
     impose(world, sick, effects, us).await;
+}
+
+/// The leader then receives a snapshot that ends inside its own log, and may restart with both.
+async fn long_tail(world: &Rc<World>, us: u64) {
+    let Some(leader) = world.cluster.borrow().leader else { return };
+    let mut others = world.cluster.borrow().supervised();
+    others.retain(|other| *other != leader);
+    let cut = links(&[leader], &others, LinkFault::Cut);
+    let writes = async {
+        world.sleep(MILLISECOND_US).await;
+        clients::burst(world, Some(leader), 200, 1);
+        world.sleep(3 * SECOND_US).await;
+        clients::burst(world, None, 8, 8);
+    };
+    join(impose(world, vec![leader], cut, 4 * SECOND_US), writes).await;
+    world.sleep(world.between(0..3 * SECOND_US)).await;
+    if world.has_faults() && world.one_in(2) {
+        crashes::crash(world, leader, Crash::Kill, us / 4);
+    }
 }
 
 /// Mostly short, sometimes long enough for elections and snapshots, and rarely longer than the bound

@@ -53,11 +53,6 @@ impl Users {
         self.changes > 0
     }
 
-    /// Whether calls need a login.
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.is_enabled
-    }
-
     /// Checks the permissions for a request on these pairs.
     pub(super) fn permit(
         &self,

@@ -76,6 +76,14 @@ impl Serializability {
             {
                 return Ok(0);
             }
+            // A member that lags admits these by the users that it knows.
+            (request, Err(Error::UserEmpty))
+                if !matches!(request, Request::Kv(_))
+                    && call.login.is_none()
+                    && model.latest().users.has_changed() =>
+            {
+                return Ok(0);
+            }
             // A grant may be no step, or two. The calls that it allows or denies check it.
             (Request::Auth(AuthChange::RoleGrantPermission(..)), _) => return Ok(0),
             (Request::Kv(Op::RequestRange(range)), _) if range.serializable => {
@@ -136,8 +144,7 @@ fn find_rejection(operation: &Operation, reply: &Reply, model: &Model) -> Option
     let caller = caller_of(&operation.call);
     (operation.observed..=model.position()).find(|position| {
         let permitted = model.permit(model.state(*position), &caller, &operation.call.request);
-        let needs_login = caller.user.is_empty() && model.state(*position).users.is_enabled();
-        permitted.as_ref() == Err(error) || (needs_login && *error == Error::UserEmpty)
+        permitted.as_ref() == Err(error)
     })
 }
 

@@ -16,6 +16,8 @@ use crate::{FAULTS_TO_US, MILLISECOND_US};
 /// Longest time between two lists of the alarms, and the wait for a compaction.
 const PAUSE_US: u64 = 600 * MILLISECOND_US;
 
+const KEYS: u64 = 100;
+
 #[derive(Default)]
 pub(super) struct Space {
     plan: VecDeque<Step>,
@@ -40,7 +42,7 @@ impl Workload for Space {
         Some(match step {
             Step::ListAlarms => Request::Alarm(pb::AlarmRequest::default()),
             Step::Fill => {
-                let key = format!("large/{}", context.rng.below(16));
+                let key = format!("large/{}", context.rng.below(KEYS));
                 // The rest is for the key and for what the quota adds.
                 let padding = context.rng.below(REQUEST_BYTES_MAX - 1024);
                 Request::Kv(requests::put(key.into(), requests::value(context, padding), 0))
@@ -91,6 +93,11 @@ impl Space {
                 2..4 => self.plan.push_back(Step::Defragment(None)),
                 4 => self.plan.extend([Step::Fill; 3]),
                 5..8 if context.settings.quota_bytes.is_some() => self.plan.extend([Step::Fill; 6]),
+                // The deletion is larger than one message of a watch may be.
+                8 if context.settings.quota_bytes.is_none() && context.rng.one_in(8) => {
+                    self.plan.extend([Step::Fill; 70]);
+                    self.plan.push_back(Step::Delete);
+                }
                 _ => {}
             }
         }

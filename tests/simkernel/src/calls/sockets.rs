@@ -3,12 +3,12 @@
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use super::{Call, Outcome, Stop};
-use crate::MILLISECOND;
 use crate::descriptions::Object;
 use crate::kernel::Kernel;
 use crate::machine::MachineId;
 use crate::memory::Memory;
 use crate::network::{Owner, SocketId};
+use crate::{MILLISECOND, SECOND};
 
 /// The size of a `sockaddr_in`.
 const ADDRESS_BYTES: u32 = 16;
@@ -22,7 +22,7 @@ impl Kernel {
         if kind & !(libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK) != libc::SOCK_STREAM {
             return Err(Stop::Unsupported);
         }
-        let fd = self.open(call.machine, Object::NewSocket { port: 0, user_timeout_ns: 0 });
+        let fd = self.open(call.machine, Object::NewSocket { port: 0 });
         self.set_nonblocking(call, fd, kind & libc::SOCK_NONBLOCK != 0)?;
         Ok(fd)
     }
@@ -39,7 +39,7 @@ impl Kernel {
     /// A socket listens at all addresses of its machine.
     pub(super) fn bind(&mut self, call: &Call) -> Outcome {
         let [fd, address, ..] = call.arguments;
-        let Object::NewSocket { port, .. } = self.object(call.machine, fd)? else {
+        let Object::NewSocket { port } = self.object(call.machine, fd)? else {
             return Err(Stop::Fails(libc::EINVAL));
         };
         *port = read_address(call.memory, address).port();
@@ -48,7 +48,7 @@ impl Kernel {
 
     pub(super) fn listen(&mut self, call: &Call) -> Outcome {
         let id = self.find(call.machine, call.arguments[0])?;
-        let Object::NewSocket { port, .. } = self.descriptions[id].object else {
+        let Object::NewSocket { port } = self.descriptions[id].object else {
             return Err(Stop::Fails(libc::EINVAL));
         };
         self.network.listen(call.machine, port, id);
@@ -72,14 +72,11 @@ impl Kernel {
         let [fd, address, ..] = call.arguments;
         let id = self.find(call.machine, fd)?;
         let description = &mut self.descriptions[id];
-        let (Object::NewSocket { user_timeout_ns, .. }, true) =
-            (&description.object, description.is_nonblocking)
-        else {
+        if !matches!(description.object, Object::NewSocket { .. }) || !description.is_nonblocking {
             return Err(Stop::Unsupported);
-        };
+        }
         let to = read_address(call.memory, address);
         let socket = self.network.connect(call.machine, to, Owner::Process(id), self.now);
-        self.network.set_user_timeout(socket, *user_timeout_ns);
         description.object = Object::Stream(socket);
         Err(Stop::Fails(libc::EINPROGRESS))
     }
@@ -114,16 +111,27 @@ impl Kernel {
         Ok(0)
     }
 
-    /// Only `TCP_USER_TIMEOUT` has an effect.
+    /// Only the time limits of a connection have an effect.
     pub(super) fn set_option(&mut self, call: &Call) -> Outcome {
-        let [fd, level, name, value, ..] = call.arguments;
-        if (level as i32, name as i32) == (libc::SOL_TCP, libc::TCP_USER_TIMEOUT) {
-            let ns = u64::from(call.memory.u32(value)) * MILLISECOND;
-            match self.object(call.machine, fd)? {
-                Object::NewSocket { user_timeout_ns, .. } => *user_timeout_ns = ns,
-                &mut Object::Stream(socket) => self.network.set_user_timeout(socket, ns),
-                _ => {}
+        let [_, level, name, value, ..] = call.arguments;
+        if level as i32 != libc::SOL_TCP || name as i32 == libc::TCP_NODELAY {
+            return Ok(0);
+        }
+        let socket = self.stream(call).map_err(|_| Stop::Unsupported)?;
+        let value = u64::from(call.memory.u32(value));
+        let network = &mut self.network;
+        match name as i32 {
+            libc::TCP_USER_TIMEOUT => network.set_user_timeout(socket, value * MILLISECOND),
+            libc::TCP_KEEPIDLE => {
+                network.keep_alive(socket, self.now, |probes| probes.idle_ns = value * SECOND)
             }
+            libc::TCP_KEEPINTVL => {
+                network.keep_alive(socket, self.now, |probes| probes.interval_ns = value * SECOND)
+            }
+            libc::TCP_KEEPCNT => {
+                network.keep_alive(socket, self.now, |probes| probes.probes_max = value)
+            }
+            _ => return Err(Stop::Unsupported),
         }
         Ok(0)
     }

@@ -69,8 +69,8 @@ impl Network {
         self.signals.push_back(Signal::Transmit { socket, at });
     }
 
-    /// Whether the first packet of a socket arrives.
-    fn passes(&mut self, id: SocketId) -> bool {
+    /// Whether the first packet of a socket arrives, or a probe if it has none.
+    pub(super) fn passes(&mut self, id: SocketId) -> bool {
         let from = self.sockets[id].machine;
         let to = self.sockets[id ^ 1].machine;
         let link = *self.link(from, to);
@@ -120,6 +120,7 @@ impl Network {
             self.sockets[id ^ 1].outgoing_bytes -= bytes.len();
         }
         let socket = &mut self.sockets[id];
+        socket.keepalive.heard_at = now;
         let is_gone = socket.is_reset || matches!(socket.owner, Owner::Nobody);
         match packet {
             Packet::Open => self.on_open(id, now),
@@ -158,7 +159,7 @@ impl Network {
         self.queue(id, Packet::Accept, now);
     }
 
-    fn fail(&mut self, id: SocketId, error: i32) {
+    pub(super) fn fail(&mut self, id: SocketId, error: i32) {
         let socket = &mut self.sockets[id];
         socket.is_reset = true;
         socket.error = Some(error);
