@@ -165,7 +165,7 @@ fn take_headers(response: &mut OpResponse) -> i64 {
 }
 
 fn write_op(f: &mut fmt::Formatter<'_>, op: &Op) -> fmt::Result {
-    let text = String::from_utf8_lossy;
+    let text = <[u8]>::escape_ascii;
     match op {
         Op::RequestRange(range) => {
             write!(

@@ -25,6 +25,8 @@ pub(crate) struct Cluster {
     pub conditions: BTreeMap<u64, Condition>,
     /// The member that has last logged its election.
     pub leader: Option<MachineId>,
+    /// Until then the operator makes one change after the other.
+    pub hurries_until_us: u64,
     /// The next fault waits for a log line.
     pub awaited_line: Option<AwaitedLine>,
 }
@@ -87,6 +89,7 @@ pub(crate) enum Effect {
 pub(crate) enum LinkFault {
     Cut,
     Firewall,
+    Resets { packets_per_reset: u64 },
     Slow { us: u64 },
     Lossy { packets_per_loss: u64 },
     LosesLarge { bytes_max: usize },

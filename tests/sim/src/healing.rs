@@ -10,7 +10,7 @@ use api::etcdserverpb::request_op::Request as Op;
 use bytes::Bytes;
 use simkernel::MachineId;
 
-use crate::calls::Request;
+use crate::calls::{Request, Response};
 use crate::clients::{self, Channel};
 use crate::cluster::Stage;
 use crate::liveness::{self, BOUND_US};
@@ -63,6 +63,13 @@ async fn heal(channel: &Channel) -> Checked {
         eventually(world, "each voter has the state", async || agrees(channel, *voter).await)
             .await?;
     }
+    let seats = world.properties.borrow().logs.membership().seats.clone();
+    for learner in seats.values().filter(|seat| seat.is_learner) {
+        eventually(world, "each learner catches up", async || {
+            has_caught_up(channel, learner.machine).await
+        })
+        .await?;
+    }
     eventually(world, "each voter has a hash", async || {
         let count = clients::compare_hashes(channel, &voters, world.revision.get()).await;
         if count == voters.len() { Ok(()) } else { Err(count) }
@@ -114,6 +121,20 @@ async fn is_prompt(channel: &Channel, machine: MachineId) -> Result<(), String> 
         return Ok(());
     }
     Err(format!("n{machine} has replied {reply:?} after {took_us} us"))
+}
+
+async fn has_caught_up(channel: &Channel, machine: MachineId) -> Result<(), String> {
+    let range =
+        pb::RangeRequest { serializable: true, ..workloads::range("a".into(), Bytes::new()) };
+    match channel.call_as_root(machine, Request::Kv(Op::RequestRange(range))).await {
+        Ok(Response::Kv(revision, _)) if revision == channel.world.revision.get() => Ok(()),
+        // A learner accepts no login, but a token that a voter gives out now.
+        Err(Error::NotSupportedForLearner) => {
+            let login = channel.log_in(clients::any_member(&channel.world)).await;
+            Err(format!("n{machine} does not accept a new token: {login:?}"))
+        }
+        other => Err(format!("n{machine} replies {other:?}")),
+    }
 }
 
 /// The properties check the keys.

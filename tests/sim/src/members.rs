@@ -130,7 +130,7 @@ pub(crate) fn on_end(world: &Rc<World>, machine: MachineId, end: &End) {
         world.violate("exit", format!("n{machine} has ended without a reason: {end:?}"));
     }
     if !node.is_damaged {
-        world.observe(Observation::Store(machine, node.disk.copy()));
+        world.observe(Observation::Store { machine, disk: node.disk.copy(), revision_min: 0 });
     }
     if signal.is_none() && *end == End::Exit(0) {
         world.reach("removed member has ended");
@@ -141,7 +141,7 @@ pub(crate) fn on_end(world: &Rc<World>, machine: MachineId, end: &End) {
 }
 
 /// Takes a line of a member's standard error.
-pub(crate) fn on_log_line(world: &World, machine: MachineId, line: &str) {
+pub(crate) fn on_log_line(world: &Rc<World>, machine: MachineId, line: &str) {
     let level = line.split('"').nth(3).filter(|_| line.starts_with('{')).unwrap_or("error");
     let message = line.split_once("\"msg\":").map_or(line, |(_, message)| message);
     let is_election = message.contains("became leader at term");
@@ -150,6 +150,7 @@ pub(crate) fn on_log_line(world: &World, machine: MachineId, line: &str) {
     } else {
         world.line(format_args!("n{machine} {level}: {message}"));
     }
+    faults::on_log_line(world, machine, message);
     let mut cluster = world.cluster.borrow_mut();
     if is_election {
         cluster.leader = Some(machine);

@@ -63,7 +63,8 @@ pub(crate) async fn run(world: Rc<World>) {
         let damaged =
             damaged.into_iter().find(|machine| world.cluster.borrow().nodes[machine].is_damaged);
         world.operator_has_ended.set(damaged.is_none() && !world.has_faults());
-        if world.now_us() < next_us.min(FAULTS_TO_US) || membership.seats.is_empty() {
+        let hurries = world.now_us() < world.cluster.borrow().hurries_until_us && damaged.is_none();
+        if (world.now_us() < next_us.min(FAULTS_TO_US) && !hurries) || membership.seats.is_empty() {
             continue;
         }
         let mut gap_us = world.settings.change_gap_us;
@@ -76,7 +77,12 @@ pub(crate) async fn run(world: Rc<World>) {
             faults::damage(&world, world.pick(&membership.voters()));
             gap_us = 40 * SECOND_US;
         } else {
-            operator.attempt(choose(&world, &membership), &membership).await;
+            let change = if hurries {
+                choose_quick(&world, &membership)
+            } else {
+                choose(&world, &membership)
+            };
+            operator.attempt(change, &membership).await;
         }
         if self::membership(&world).voters().len() != world.settings.members {
             gap_us = gap_us.min(8 * SECOND_US);
@@ -87,6 +93,15 @@ pub(crate) async fn run(world: Rc<World>) {
 
 fn membership(world: &World) -> Membership {
     world.properties.borrow().logs.membership().clone()
+}
+
+/// A change that is allowed although a voter is unhealthy.
+fn choose_quick(world: &World, membership: &Membership) -> Change {
+    match membership.seats.values().find(|seat| seat.is_learner) {
+        Some(learner) if world.one_in(2) => Change::Remove(learner.machine),
+        _ if membership.seats.len() > VOTERS_MAX + 1 => choose(world, membership),
+        _ => Change::AddLearner,
+    }
 }
 
 /// The cluster wanders around its first size.
@@ -145,7 +160,8 @@ impl Operator {
 
     async fn attempt(&mut self, change: Change, before: &Membership) {
         let world = self.channel.world.clone();
-        let leader = world.cluster.borrow().leader.filter(|_| world.one_in(2));
+        let hurries = world.now_us() < world.cluster.borrow().hurries_until_us;
+        let leader = world.cluster.borrow().leader.filter(|_| hurries || world.one_in(2));
         let machine = leader.unwrap_or_else(|| any_member(&world));
         let began_us = world.now_us();
         world.line(format_args!("operator asks n{machine} for {change:?}"));

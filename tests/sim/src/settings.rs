@@ -98,7 +98,7 @@ impl Settings {
             has_users: rng.one_in(3),
             lease_ttl_seconds: pick(rng, &[2, 4, 8]),
             think_us: pick(rng, &[200, 1000, 1000, 3000, 3000, 3000]) * MILLISECOND_US,
-            fault_gap_us: pick(rng, &[4, 8, 8, 20]) * SECOND_US,
+            fault_gap_us: pick(rng, &[4, 4, 8, 8, 8, 20, 20, 60]) * SECOND_US,
             change_gap_us: pick(rng, &[3, 15, 60]) * SECOND_US,
             call_ns: pick(rng, &[2_000, 10_000, 50_000]),
             stall_us: pick(rng, &[3, 30, 300]) * MILLISECOND_US,

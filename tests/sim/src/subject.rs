@@ -11,6 +11,9 @@ use simkernel::{Line, Program};
 const STALLED_CRATES: &[&str] =
     &["apply", "auth", "backend", "lease", "mvcc", "rafthttp", "rpc", "server", "workers"];
 
+/// Most work passes between threads here, so these files are chosen more often.
+const CENTRAL_FOLDERS: &[&str] = &["server/src/loops", "server/src/state", "workers/src"];
+
 /// Without debug information, a group of places has this many neighbouring functions.
 const FUNCTIONS_IN_GROUP: usize = 60;
 
@@ -95,7 +98,11 @@ fn files(lines: &[Line]) -> Vec<Vec<u64>> {
     for line in lines {
         files.entry(&line.file).or_default().push(line.address);
     }
-    files.into_values().collect()
+    let weighted = files.into_iter().flat_map(|(file, addresses)| {
+        let is_central = CENTRAL_FOLDERS.iter().any(|folder| file.contains(folder));
+        vec![addresses; if is_central { 4 } else { 1 }]
+    });
+    weighted.collect()
 }
 
 fn functions(program: &Program) -> Vec<Vec<u64>> {

@@ -54,6 +54,11 @@ impl Trace {
         self.details.push_back(line);
     }
 
+    /// The time of the last headline.
+    pub(crate) fn last_headline_us(&self) -> u64 {
+        self.headlines.last().map_or(0, |line| line.at_us)
+    }
+
     /// The digest of all lines so far.
     pub(crate) fn fingerprint(&self) -> u64 {
         self.hasher.finish()

@@ -32,6 +32,7 @@ pub struct Kernel {
     pub(crate) network: Network,
     pub(crate) notices: VecDeque<Notice>,
     pub(crate) stalled: Vec<u64>,
+    pub(crate) stalled_ns: u64,
     pub(crate) calls: u64,
     pub(crate) fingerprint: u64,
     events_scheduled: u64,
@@ -98,6 +99,7 @@ impl Kernel {
             network: Network::new(SeededRng::new(!seed)),
             notices: VecDeque::new(),
             stalled: Vec::new(),
+            stalled_ns: 0,
             calls: 0,
             fingerprint: 0,
             events_scheduled: 0,
@@ -109,6 +111,11 @@ impl Kernel {
     /// The simulated time in nanoseconds.
     pub fn now(&self) -> u64 {
         self.now
+    }
+
+    /// The sum of the times for which threads have lost their cores, and of those that they have begun.
+    pub fn stalled_ns(&self) -> u64 {
+        self.stalled_ns
     }
 
     /// The number of system calls so far.

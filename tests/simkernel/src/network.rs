@@ -36,6 +36,8 @@ pub struct Link {
     pub delay_ns: u64,
     /// It drops one in this many packets: 0 for none, 1 for all.
     pub packets_per_loss: u64,
+    /// After one in this many packets, both ends find their connection reset; 0 for never.
+    pub packets_per_reset: u64,
     /// It drops the packets that are larger, as with a wrong MTU.
     pub packet_bytes_max: usize,
     /// A firewall drops all packets of the connections that were opened in this direction.
@@ -108,6 +110,7 @@ impl Default for Link {
         Link {
             delay_ns: 400 * MICROSECOND,
             packets_per_loss: 0,
+            packets_per_reset: 0,
             packet_bytes_max: usize::MAX,
             blocks_dialling: false,
         }

@@ -111,7 +111,9 @@ impl Kernel {
     pub(crate) fn stall_ns(&mut self) -> u64 {
         let doublings = (self.pace.stall_ns / STALL_NS_MIN).max(1).ilog2();
         let longest = self.pace.stall_ns >> self.rng.below(u64::from(doublings) + 1);
-        1 + self.rng.below(longest)
+        let ns = 1 + self.rng.below(longest);
+        self.stalled_ns += ns;
+        ns
     }
 
     /// Returns the time until the thread continues; `None` if it has ended.

@@ -18,6 +18,7 @@ const LONG_RUN_DAYS: f64 = 3.0;
 const PATHS: &[&str] = &[
     "alarm disarmed",
     "ambush",
+    "backup taken",
     "change refused",
     "file damaged",
     "hashes compared",

@@ -12,6 +12,7 @@ use simkernel::MachineId;
 use super::connection::Connection;
 use super::methods;
 use crate::calls::{Call, Login, ROOT, Reply, Request, Response};
+use crate::liveness::{self, Stopwatch};
 use crate::properties::Observation;
 use crate::world::World;
 use crate::{Breakage, SECOND_US};
@@ -50,10 +51,18 @@ impl Channel {
         world.observe(Observation::Call(number, call.clone()));
         let Call { request, login } = self.tampered(call);
         let token = login.as_ref().map(|login| login.token.as_str());
-        let reply = methods::send(Target { channel: self, machine, token }, &request).await;
+        let stopwatch = Stopwatch::start(world);
+        let mut reply = methods::send(Target { channel: self, machine, token }, &request).await;
+        // A damaged member may fail in any way.
+        if reply.is_err() && world.cluster.borrow().nodes[&machine].is_damaged {
+            reply = Err(Error::Stopped);
+        }
         match &reply {
             Ok(response) => world.line(format_args!("call {number} gets {response}")),
             Err(error) => world.line(format_args!("call {number} gets {error:?}")),
+        }
+        if let (Some(stopwatch), Request::Kv(_), Ok(_)) = (stopwatch, &request, &reply) {
+            stopwatch.check(world, machine, &request);
         }
         self.count(machine, &request, &reply);
         world.observe(Observation::Reply(number, reply.clone()));
@@ -81,7 +90,7 @@ impl Channel {
     }
 
     /// Gets a new token for root, if authentication is enabled.
-    pub(super) async fn log_in(&self, machine: MachineId) -> Result<(), Error> {
+    pub(crate) async fn log_in(&self, machine: MachineId) -> Result<(), Error> {
         let call = Call { request: Request::Authenticate(ROOT.into()), login: None };
         self.world.root.replace(match self.call(machine, call).await {
             Ok(Response::Token(token)) => Some(Login { user: ROOT.into(), token }),
@@ -143,6 +152,9 @@ impl Channel {
     }
 
     async fn connection(&self, machine: MachineId) -> Result<Rc<Connection>, Error> {
+        // A connection from before the calm may still wait to send a lost packet again.
+        let calm_us = liveness::calm_since_us(&self.world).unwrap_or(0);
+        self.connections.borrow_mut().retain(|_, connection| connection.opened_us >= calm_us);
         if let Some(connection) = self.connections.borrow().get(&machine) {
             return Ok(connection.clone());
         }

@@ -27,6 +27,7 @@ const HEADER_BYTES: usize = 5;
 
 /// It is closed when it is dropped.
 pub(super) struct Connection {
+    pub opened_us: u64,
     requests: SendRequest<Bytes>,
     task: AbortHandle,
 }
@@ -57,6 +58,7 @@ impl Connection {
         window_bytes: u32,
     ) -> Result<(Connection, PingPong), Error> {
         let address = SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, machine as u8), CLIENT_PORT);
+        let opened_us = world.now_us();
         let waker = Arc::new(SocketWaker::default());
         let id = world.kernel.borrow_mut().connect(CLIENTS, address, waker.clone().into());
         let (requests, mut connection) = h2::client::Builder::new()
@@ -70,7 +72,7 @@ impl Connection {
         let pings = connection.ping_pong().expect("it is taken once");
         let (connection, task) = abortable(connection);
         world.spawn(connection.map(drop));
-        Ok((Connection { requests, task }, pings))
+        Ok((Connection { opened_us, requests, task }, pings))
     }
 
     /// Begins a call, with the headers that are given.

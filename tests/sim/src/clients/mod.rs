@@ -1,11 +1,13 @@
 //! The tasks that run the workloads: to which member a call or a watch stream goes, and when it is
 //! given up.
 
+mod backups;
 mod channel;
 mod connection;
 mod methods;
 mod streams;
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use api::etcdserverpb as pb;
@@ -13,7 +15,7 @@ use futures::future::join_all;
 use simkernel::MachineId;
 
 pub(crate) use self::channel::Channel;
-use crate::calls::is_transient;
+use crate::calls::{Request, is_transient};
 use crate::properties::Observation;
 use crate::workloads::{self, Client, Context};
 use crate::world::World;
@@ -21,6 +23,8 @@ use crate::{CLIENTS_TO_US, MILLISECOND_US, SECOND_US};
 
 /// Clients with a watch stream.
 const WATCHERS: usize = 3;
+
+const RENEWING_CLIENTS: usize = 8;
 
 /// Shortest time until a client tries again after a member could not serve it.
 const RETRY_US: u64 = 100 * MILLISECOND_US;
@@ -40,19 +44,46 @@ pub(crate) fn start(world: &Rc<World>) {
     for _ in 0..WATCHERS {
         world.spawn(streams::watch(channels[0].clone()));
     }
+    world.spawn(backups::take_often(channels[0].clone()));
     world.spawn(compare_hashes_often(channels[1].clone()));
 }
 
 /// Starts many clients at once that make a few calls each, without pauses, to this member or to any.
 pub(crate) fn burst(world: &Rc<World>, machine: Option<MachineId>, clients: u64, calls: u64) {
+    if !world.has_faults() {
+        return;
+    }
     let channel = Channel::new(world);
     let only_puts = world.one_in(3);
+    if world.one_in(3) {
+        world.spawn(backups::take(channel.clone(), machine.unwrap_or_else(|| any_member(world))));
+    }
     for _ in 0..clients {
         let mut client = workloads::burst_client(world.root.borrow().clone(), only_puts);
         let channel = channel.clone();
         world.spawn(async move {
             for _ in 0..calls {
                 make_call(&channel, &mut client, machine).await;
+            }
+        });
+    }
+}
+
+/// Starts clients that get a lease now, renew it once at this member after such a time, and abandon it.
+/// So each shows whether that one renewal holds.
+pub(crate) fn renew_once(world: &Rc<World>, machine: MachineId, after_us: Range<u64>) {
+    let channel = Channel::new(world);
+    for _ in 0..RENEWING_CLIENTS {
+        let channel = channel.clone();
+        let pause_us = world.between(after_us.clone());
+        world.spawn(async move {
+            let world = &channel.world;
+            let id = world.between(1..1 << 48) as i64;
+            let grant = Request::LeaseGrant { id, ttl: world.pick(&[2, 8, 12]) };
+            if channel.call_as_root(any_member(world), grant).await.is_ok() {
+                world.sleep(pause_us).await;
+                // The properties check the reply.
+                let _ = channel.call_as_root(machine, Request::LeaseKeepAlive(id)).await;
             }
         });
     }

@@ -86,6 +86,9 @@ fn apply(world: &World) {
                     LinkFault::Lossy { packets_per_loss } => {
                         link.packets_per_loss = packets_per_loss
                     }
+                    LinkFault::Resets { packets_per_reset } => {
+                        link.packets_per_reset = packets_per_reset
+                    }
                     LinkFault::Firewall => link.blocks_dialling = true,
                     LinkFault::Slow { us } => link.delay_ns += us * 1000,
                     LinkFault::LosesLarge { bytes_max } => link.packet_bytes_max = bytes_max,

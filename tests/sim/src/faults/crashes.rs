@@ -5,8 +5,8 @@ use std::rc::Rc;
 use raftpb::EntryType;
 use simkernel::{Ambush, DiskOperation, MachineId};
 
-use super::conditions::{impose, links};
-use crate::cluster::{DATA, LinkFault, SNAP, WAL};
+use super::scenarios::isolate;
+use crate::cluster::{DATA, SNAP, WAL};
 use crate::logs::records::{self, Record};
 use crate::world::World;
 use crate::{Breakage, FAULTS_TO_US, SECOND_US, members};
@@ -73,7 +73,9 @@ pub(crate) fn on_ambush(world: &Rc<World>, machine: MachineId) {
     if world.one_in(3) {
         use super::Fault::{FailingDisk, FullDisk, HangingDisk, Isolation};
         let fault = world.pick(&[FailingDisk, FullDisk, HangingDisk, Isolation]);
-        world.spawn(super::cause(world.clone(), fault, machine));
+        let us = super::duration_us(world);
+        let world = world.clone();
+        world.clone().spawn(async move { super::strike(&world, fault, machine, us).await });
     } else {
         let kind = world.pick(&[Crash::Kill, Crash::PowerCut, Crash::PowerCut]);
         world.headline(format_args!("fault: {kind:?} of n{machine} in an ambush"));
@@ -115,11 +117,8 @@ pub(crate) fn on_write(
     world.headline(format_args!("fault: n{machine} tears a write of {changes} membership changes"));
     world.reach("membership change torn");
     crash(world, machine, Crash::PowerCut, world.between(0..SECOND_US));
-    let mut others = world.cluster.borrow().supervised();
-    others.retain(|other| *other != machine);
-    let cut = links(&[machine], &others, LinkFault::Cut);
     let task_world = world.clone();
-    world.spawn(async move { impose(&task_world, vec![machine], cut, 5 * SECOND_US).await });
+    world.spawn(async move { isolate(&task_world, machine, 5 * SECOND_US).await });
 }
 
 async fn expect_stop(world: Rc<World>, machine: MachineId, started_us: Option<u64>) {

@@ -8,19 +8,20 @@ mod breakages;
 mod conditions;
 mod crashes;
 mod damage;
+mod scenarios;
 mod stalls;
 
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
 
-use futures::future::join;
 use simkernel::{DiskFault, DiskOperation, MachineId};
 
 use self::conditions::{impose, links};
 use self::crashes::Crash;
 pub(crate) use self::crashes::{ambush_first_start, on_ambush, on_write};
 pub(crate) use self::damage::damage;
+use self::scenarios::{Scenario, isolate, others};
 use crate::clients::{self, any_member};
 use crate::cluster::{AwaitedLine, CLIENTS, DATA, Effect, LinkFault, SNAP, WAL};
 use crate::world::World;
@@ -42,6 +43,9 @@ const MOMENTS: &[&str] = &[
     "shutting down",
 ];
 
+/// Parts of the log lines of steps that are too rare and too short for that.
+const STEPS: &[&str] = &["ing database snapshot", "applying snapshot", "starting automatic defrag"];
+
 #[derive(Debug, Clone, Copy)]
 enum Fault {
     Crash(Crash),
@@ -50,8 +54,6 @@ enum Fault {
     Ambush,
     /// All links of a member to its peers.
     Isolation,
-    /// The same for the leader, which gets more writes than the others can commit meanwhile.
-    LongTail,
     Partition,
     /// Some directions of some links of a member.
     BadLinks,
@@ -68,6 +70,7 @@ enum Fault {
     ClockJump,
     /// No fault, but calls.
     Burst,
+    Scenario(Scenario),
 }
 
 /// Those that find the most bugs are listed twice.
@@ -80,7 +83,6 @@ const FAULTS: &[Fault] = &[
     Fault::Ambush,
     Fault::Isolation,
     Fault::Isolation,
-    Fault::LongTail,
     Fault::Partition,
     Fault::BadLinks,
     Fault::BadLinks,
@@ -95,6 +97,10 @@ const FAULTS: &[Fault] = &[
     Fault::BlockedLog,
     Fault::ClockJump,
     Fault::Burst,
+    Fault::Scenario(Scenario::LongTail),
+    Fault::Scenario(Scenario::DeposedLeader),
+    Fault::Scenario(Scenario::MissedChanges),
+    Fault::Scenario(Scenario::OnlyPosts),
 ];
 
 pub(crate) fn start(world: &Rc<World>) {
@@ -123,7 +129,22 @@ async fn cause_faults(world: Rc<World>) {
         let leader = world.cluster.borrow().leader.filter(|_| world.one_in(3));
         let target = target.or(leader).unwrap_or_else(|| any_member(&world));
         world.spawn(cause(world.clone(), world.pick(&faults), target));
+        if world.one_in(4) {
+            world.spawn(cause(world.clone(), world.pick(&faults), target));
+        }
     }
+}
+
+/// Sometimes strikes a member in one of the short steps that its log announces.
+pub(crate) fn on_log_line(world: &Rc<World>, machine: MachineId, message: &str) {
+    if world.has_faults() && STEPS.iter().any(|step| message.contains(step)) && world.one_in(5) {
+        world.spawn(strike_soon(world.clone(), machine));
+    }
+}
+
+async fn strike_soon(world: Rc<World>, machine: MachineId) {
+    world.sleep(world.between(0..world.pick(&[1, 10]) * MILLISECOND_US)).await;
+    strike(&world, world.pick(FAULTS), machine, world.between(0..2 * SECOND_US)).await;
 }
 
 /// Waits until a member logs a line with this part.
@@ -137,17 +158,29 @@ async fn logged(world: &World, part: &'static str) -> MachineId {
     .await
 }
 
+/// Causes a fault, sometimes together with calls.
 async fn cause(world: Rc<World>, fault: Fault, target: MachineId) {
     let world = &world;
     let us = duration_us(world);
-    world.counters.borrow_mut().faults += 1;
-    world.headline(format_args!("fault: {fault:?} of n{target} for {} ms", us / MILLISECOND_US));
     if world.one_in(4) || matches!(fault, Fault::Burst) {
         world.spawn(bursts(world.clone(), target, us));
         world.sleep(world.between(0..20 * MILLISECOND_US)).await;
     }
+    if world.one_in(5) {
+        clients::renew_once(world, target, 0..us.min(8 * SECOND_US) + SECOND_US);
+        world.sleep(world.between(0..200 * MILLISECOND_US)).await;
+    }
+    strike(world, fault, target, us).await;
+}
+
+async fn strike(world: &Rc<World>, fault: Fault, target: MachineId, us: u64) {
+    if !world.has_faults() {
+        return;
+    }
+    world.counters.borrow_mut().faults += 1;
+    world.headline(format_args!("fault: {fault:?} of n{target} for {} ms", us / MILLISECOND_US));
     let all = world.cluster.borrow().supervised();
-    let others: Vec<MachineId> = all.iter().copied().filter(|other| *other != target).collect();
+    let others = others(world, target);
     let prefix = world.pick(&[DATA, WAL, SNAP]);
     let disk = |machine, fault| Effect::Disk { machine, prefix, fault };
     let slow = DiskFault::Slow { ns: world.pick(&[50, 400, 2500]) * MILLISECOND_US * 1000 };
@@ -163,8 +196,8 @@ async fn cause(world: Rc<World>, fault: Fault, target: MachineId) {
         Fault::Silence => return conditions::silence(world, target, &others),
         Fault::ClockJump => return conditions::move_clock(world, target),
         Fault::Burst => return,
-        Fault::Isolation => (vec![target], links(&[target], &others, LinkFault::Cut)),
-        Fault::LongTail => return long_tail(world, us).await,
+        Fault::Isolation => return isolate(world, target, us).await,
+        Fault::Scenario(scenario) => return scenarios::play(world, scenario).await,
         Fault::Partition => {
             let (mut side, mut rest): (Vec<_>, Vec<_>) = all.iter().partition(|_| world.one_in(2));
             if side.len() > rest.len() {
@@ -173,7 +206,10 @@ async fn cause(world: Rc<World>, fault: Fault, target: MachineId) {
             let effects = links(&side, &rest, LinkFault::Cut);
             (side, effects)
         }
-        Fault::BadLinks => (vec![target], bad_links(world, target, others)),
+        Fault::BadLinks => {
+            let faults = (0..world.between(1..3)).map(|_| bad_links(world, target, others.clone()));
+            (vec![target], faults.flatten().collect())
+        }
         Fault::SlowDisk => (vec![target], vec![disk(target, slow)]),
         Fault::HangingDisk => (vec![target], vec![disk(target, DiskFault::Hangs)]),
         Fault::FullDisk => (vec![target], vec![disk(target, DiskFault::Full)]),
@@ -196,25 +232,6 @@ async fn cause(world: Rc<World>, fault: Fault, target: MachineId) {
     impose(world, sick, effects, us).await;
 }
 
-/// The leader then receives a snapshot that ends inside its own log, and may restart with both.
-async fn long_tail(world: &Rc<World>, us: u64) {
-    let Some(leader) = world.cluster.borrow().leader else { return };
-    let mut others = world.cluster.borrow().supervised();
-    others.retain(|other| *other != leader);
-    let cut = links(&[leader], &others, LinkFault::Cut);
-    let writes = async {
-        world.sleep(MILLISECOND_US).await;
-        clients::burst(world, Some(leader), 200, 1);
-        world.sleep(3 * SECOND_US).await;
-        clients::burst(world, None, 8, 8);
-    };
-    join(impose(world, vec![leader], cut, 4 * SECOND_US), writes).await;
-    world.sleep(world.between(0..3 * SECOND_US)).await;
-    if world.has_faults() && world.one_in(2) {
-        crashes::crash(world, leader, Crash::Kill, us / 4);
-    }
-}
-
 /// Mostly short, sometimes long enough for elections and snapshots, and rarely longer than the bound
 /// of liveness.
 fn duration_us(world: &World) -> u64 {
@@ -229,6 +246,8 @@ fn bad_links(world: &World, target: MachineId, mut others: Vec<MachineId>) -> Ve
         LinkFault::Cut,
         LinkFault::Firewall,
         LinkFault::Firewall,
+        LinkFault::Resets { packets_per_reset: world.between(2..30) },
+        LinkFault::Resets { packets_per_reset: world.between(2..30) },
         LinkFault::Slow { us: world.between(0..SECOND_US) },
         LinkFault::Lossy { packets_per_loss: world.between(2..20) },
         LinkFault::LosesLarge { bytes_max: world.pick(&[200, 1400]) },

@@ -10,6 +10,7 @@ mod at_most_once;
 mod hashes;
 mod leases;
 mod mutual_exclusion;
+mod rejections;
 mod serializability;
 mod stores;
 mod watches;
@@ -26,6 +27,7 @@ use self::hashes::Hashes;
 use self::leases::Leases;
 pub(crate) use self::leases::trusted_us;
 use self::mutual_exclusion::MutualExclusion;
+use self::rejections::Rejections;
 use self::serializability::{Operation, Serializability};
 use self::watches::Delivery;
 pub(crate) use self::watches::revision_of;
@@ -64,8 +66,12 @@ pub(crate) enum Observation {
     /// The cluster has been quiet for a while.
     WatchIsComplete(u64),
     Hash(MachineId, pb::HashKvResponse),
-    /// The disk of a member that has ended.
-    Store(MachineId, MemDisk),
+    /// The disk of a member that has ended, or one with its backup.
+    Store {
+        machine: MachineId,
+        disk: MemDisk,
+        revision_min: i64,
+    },
     /// A member campaigns with these voters and learners, and must know the change at `known`.
     Campaign {
         machine: MachineId,
@@ -91,6 +97,7 @@ pub(crate) struct Properties {
     clients: Serializability,
     leases: Leases,
     hashes: Hashes,
+    rejections: Rejections,
     unchecked: &'static [&'static str],
 }
 
@@ -158,6 +165,7 @@ impl Properties {
         self.requests.commit(entry)?;
         let Some(step) = self.model.apply(entry) else { return Ok(()) };
         self.alarms.commit(&step.request, self.logs.memberships_from(0))?;
+        self.rejections.commit(step)?;
         self.leases.commit(step, synced_us)
     }
 
@@ -178,6 +186,7 @@ impl Properties {
                 if position > 0 {
                     self.logs.check_durable(model.step(position).index, at_us)?;
                 }
+                self.rejections.check(&operation.call.request, &reply)?;
                 self.leases.check(&operation, &reply, at_us)
             }
             Observation::WatchBegins(number, request) => {
@@ -192,7 +201,9 @@ impl Properties {
             }
             Observation::WatchIsComplete(number) => deliveries[&number].check_complete(model),
             Observation::Hash(machine, hash) => self.hashes.check(machine, &hash, model),
-            Observation::Store(machine, disk) => stores::check(machine, disk, model),
+            Observation::Store { machine, disk, revision_min } => {
+                stores::check(machine, disk, revision_min, model)
+            }
             Observation::Campaign { machine, members, known } => {
                 if self.logs.memberships_from(known).any(|recent| recent.ids() == members) {
                     return Ok(());

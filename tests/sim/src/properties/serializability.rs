@@ -70,10 +70,8 @@ impl Serializability {
             // A member loses tokens at a restart.
             (_, Err(Error::InvalidAuthToken)) if call.login.is_some() => return Ok(0),
             (request, Err(Error::NoSpace)) if may_be_full && !request.is_read() => return Ok(0),
-            // A member has applied a change of users or roles during the read, perhaps an old one.
-            (request, Err(Error::AuthOldRevision))
-                if request.is_read() && model.latest().users.has_changed() =>
-            {
+            // A member has applied a change of users or roles during the call, perhaps an old one.
+            (_, Err(Error::AuthOldRevision)) if model.latest().users.has_changed() => {
                 return Ok(0);
             }
             // A member that lags admits these by the users that it knows.

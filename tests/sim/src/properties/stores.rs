@@ -25,21 +25,34 @@ use crate::model::Model;
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// Checks the copy of a member's disk.
-pub(super) fn check(machine: MachineId, disk: MemDisk, model: &Model) -> Checked {
+pub(super) fn check(
+    machine: MachineId,
+    disk: MemDisk,
+    revision_min: i64,
+    model: &Model,
+) -> Checked {
     if disk.inode(Path::new(DATABASE)).is_err() {
         return Ok(());
     }
     let opened = Backend::open(Arc::new(disk), Path::new(DATABASE), backend::Options::default());
-    let difference = opened.and_then(|(backend, ..)| difference(&backend.view(), model));
+    let difference =
+        opened.and_then(|(backend, ..)| difference(&backend.view(), revision_min, model));
     match difference.unwrap_or_else(|error| Some(format!("cannot be read: {error}"))) {
         Some(what) => Err(Violation::new("records", format!("the database of n{machine} {what}"))),
         None => Ok(()),
     }
 }
 
-fn difference(view: &View, model: &Model) -> Result<Option<String>, backend::Error> {
+fn difference(
+    view: &View,
+    revision_min: i64,
+    model: &Model,
+) -> Result<Option<String>, backend::Error> {
     let index = view.committed().index;
     let state = model.state_at_entry(index);
+    if state.revision < revision_min {
+        return Ok(Some(format!("has revision {}, but had {revision_min}", state.revision)));
+    }
     let compaction = |key: &[u8]| {
         let value = view.get(Bucket::Meta, key)?;
         Ok(value.and_then(|value| Some(i64::from_be_bytes(*value.first_chunk()?))).unwrap_or(-1))

@@ -44,7 +44,13 @@ impl Network {
             let socket = &mut self.sockets[id];
             socket.retries.failing_since = None;
             let (_, packet) = socket.outgoing.pop_front().expect("it has just passed");
+            let is_data = matches!(packet, Packet::Data(_));
             self.deliver(id ^ 1, packet, now);
+            let link = *self.link(self.sockets[id].machine, self.sockets[id ^ 1].machine);
+            if is_data && link.packets_per_reset != 0 && self.rng.one_in(link.packets_per_reset) {
+                self.fail(id, libc::ECONNRESET);
+                self.fail(id ^ 1, libc::ECONNRESET);
+            }
         }
     }
 
