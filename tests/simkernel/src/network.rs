@@ -36,7 +36,7 @@ pub struct Link {
     pub delay_ns: u64,
     /// It drops one in this many packets: 0 for none, 1 for all.
     pub packets_per_loss: u64,
-    /// After one in this many packets, both ends find their connection reset; 0 for never.
+    /// After one in this many packets, the connection is reset; 0 for never.
     pub packets_per_reset: u64,
     /// It drops the packets that are larger, as with a wrong MTU.
     pub packet_bytes_max: usize,

@@ -49,7 +49,10 @@ impl Network {
             let link = *self.link(self.sockets[id].machine, self.sockets[id ^ 1].machine);
             if is_data && link.packets_per_reset != 0 && self.rng.one_in(link.packets_per_reset) {
                 self.fail(id, libc::ECONNRESET);
-                self.fail(id ^ 1, libc::ECONNRESET);
+                // Otherwise the receiver learns it only when it answers.
+                if self.rng.one_in(2) {
+                    self.fail(id ^ 1, libc::ECONNRESET);
+                }
             }
         }
     }
