@@ -61,7 +61,7 @@ impl Member {
         let id = LeaseId(id);
         if self.config.features.slow_lease_keep_alive || !state.lessor.contains(id) {
             // Its grant may be committed but not applied yet.
-            self.wait_applied(raft_client).await?;
+            self.wait_for_grant(raft_client, id).await?;
         }
         failpoint!("beforeCheckpointInLeaseRenew", await);
         loop {
@@ -146,7 +146,7 @@ impl Member {
         raft_client: &RaftClient,
         request: &pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, api::Error> {
-        self.wait_applied(raft_client).await?;
+        self.wait_for_grant(raft_client, LeaseId(request.id)).await?;
         let state = self.state.get();
         let known = state
             .lessor
@@ -162,6 +162,25 @@ impl Member {
             granted_ttl: known.granted_seconds,
             keys: known.keys,
         })
+    }
+
+    /// Waits until this member has the lease, if a client can know of its grant.
+    ///
+    /// A client gives up a lease that is not found. A leader that is cut off goes on for up to two
+    /// election timeouts, in which its successor can grant leases, so only a quorum can confirm that.
+    async fn wait_for_grant(
+        &self,
+        raft_client: &RaftClient,
+        id: LeaseId,
+    ) -> Result<(), api::Error> {
+        self.wait_applied(raft_client).await?;
+        if self.state.get().lessor.contains(id) {
+            return Ok(());
+        }
+        match raft_client.linearizable_read().await {
+            Err(api::Error::LeaderChanged) => Err(api::Error::NotPrimary),
+            result => result,
+        }
     }
 }
 
