@@ -45,6 +45,8 @@ struct Lease {
     ttl: i64,
     /// Seconds left at the last checkpoint; 0 if there was none since the last renewal.
     remaining_ttl: i64,
+    /// A checkpoint was returned as due, and is not applied yet.
+    awaits_checkpoint: bool,
     /// In nanoseconds, or [`FOREVER`].
     expiry: AtomicU64,
     /// The time of this lease's entry in `expiries`, or [`FOREVER`] if it has none. A renewal does
@@ -257,6 +259,7 @@ impl Lessor {
             return;
         };
         lease.remaining_ttl = remaining_seconds;
+        lease.awaits_checkpoint = false;
         if persist {
             lease.persist(id, writer);
         }
@@ -294,7 +297,8 @@ impl Lessor {
             if lease.has_expired(now) {
                 return Ok(Renewal::Expired);
             }
-            if self.config.checkpoint_interval.is_some() && lease.remaining_ttl > 0 {
+            let has_checkpoint = lease.remaining_ttl > 0 || lease.awaits_checkpoint;
+            if self.config.checkpoint_interval.is_some() && has_checkpoint {
                 return Ok(Renewal::ClearCheckpoint);
             }
             // The full TTL, even if a checkpoint of another leader has less.
@@ -528,12 +532,13 @@ impl Lessor {
             let Some(Reverse((_, id))) = state.checkpoints.pop() else {
                 break;
             };
-            let Some(lease) = state.leases.get(&id) else {
+            let Some(lease) = state.leases.get_mut(&id) else {
                 continue;
             };
             let remaining = lease.expiry.load(Ordering::Relaxed).saturating_sub(now);
             let seconds = i64::try_from(remaining.div_ceil(SECOND)).unwrap_or(i64::MAX);
             if remaining > 0 && seconds < lease.ttl {
+                lease.awaits_checkpoint = true;
                 checkpoints.push((id, seconds));
             }
         }
@@ -561,6 +566,7 @@ impl Lease {
         Lease {
             ttl,
             remaining_ttl,
+            awaits_checkpoint: false,
             expiry: AtomicU64::new(FOREVER),
             scheduled: FOREVER,
             keys: Keys::None,

@@ -264,6 +264,8 @@ fn long_leases_are_checkpointed() {
     assert_eq!(f.lessor.due_checkpoints(now, 9), [(LeaseId(1), 700)]);
     // It is due again only after the checkpoint was applied.
     assert!(f.lessor.due_checkpoints(now, 9).is_empty());
+    // It would take the renewal back.
+    assert_eq!(f.lessor.renew(LeaseId(1), now), Ok(Renewal::ClearCheckpoint));
     f.lessor.checkpoint(LeaseId(1), 700, true, now, &mut f.writer);
     assert_eq!(f.lessor.due_checkpoints(now + interval, 1), [(LeaseId(2), 401)]);
     assert_eq!(f.lessor.due_checkpoints(now + interval, 9), [(LeaseId(1), 400)]);

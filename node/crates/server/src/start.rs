@@ -559,6 +559,7 @@ fn create_member(
         }),
         password_hashing: PasswordHashing::default(),
         verified_tokens: VerifiedTokens::default(),
+        checkpointing: tokio::sync::RwLock::default(),
         caught_up_with: 0.into(),
     });
     assert!(shared.member.set(Arc::downgrade(&member)).is_ok(), "the member is set once");

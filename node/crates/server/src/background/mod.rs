@@ -179,11 +179,7 @@ async fn end_leases(member: Arc<Member>, raft_client: Arc<RaftClient>) {
         };
         let now = member.clock.now();
         let expired = state.lessor.expired(now, lease::EXPIRED_PER_CHECK);
-        let checkpoints = state.lessor.due_checkpoints(now, lease::CHECKPOINTS_PER_ENTRY_MAX);
-        if expired.is_empty() && checkpoints.is_empty() {
-            continue;
-        }
-        if !member.ensure_leadership(&raft_client).await {
+        if !expired.is_empty() && !member.ensure_leadership(&raft_client).await {
             tracing::warn!("ignored ended leases because this member isn't the leader any more");
             continue;
         }
@@ -198,19 +194,29 @@ async fn end_leases(member: Arc<Member>, raft_client: Arc<RaftClient>) {
                 drop(permit);
             });
         }
-        if !checkpoints.is_empty() {
-            let checkpoints = checkpoints
-                .into_iter()
-                .map(|(id, remaining_ttl)| pb::LeaseCheckpoint { id: id.0, remaining_ttl })
-                .collect();
-            let request = pb::InternalRaftRequest {
-                lease_checkpoint: Some(pb::LeaseCheckpointRequest { checkpoints }),
-                ..Default::default()
-            };
-            if let Err(error) = member.propose_here(&raft_client, request, term).await {
-                tracing::warn!(%error, "writing lease checkpoints failed");
-            }
-        }
+        checkpoint(&member, &raft_client, term).await;
+    }
+}
+
+/// Proposes the checkpoints that are due.
+async fn checkpoint(member: &Member, raft_client: &RaftClient, term: u64) {
+    // They stay due. To wait for a renewal would delay the ends of leases.
+    let Ok(_checkpointing) = member.checkpointing.try_write() else { return };
+    let lessor = member.state.get().lessor.clone();
+    let due = lessor.due_checkpoints(member.clock.now(), lease::CHECKPOINTS_PER_ENTRY_MAX);
+    if due.is_empty() || !member.ensure_leadership(raft_client).await {
+        return;
+    }
+    let checkpoints = due
+        .into_iter()
+        .map(|(id, remaining_ttl)| pb::LeaseCheckpoint { id: id.0, remaining_ttl })
+        .collect();
+    let request = pb::InternalRaftRequest {
+        lease_checkpoint: Some(pb::LeaseCheckpointRequest { checkpoints }),
+        ..Default::default()
+    };
+    if let Err(error) = member.propose_here(raft_client, request, term).await {
+        tracing::warn!(%error, "writing lease checkpoints failed");
     }
 }
 

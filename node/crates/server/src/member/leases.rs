@@ -88,6 +88,7 @@ impl Member {
                 }
                 Renewal::ClearCheckpoint => {
                     mark!("renewal clears the checkpoint of its lease");
+                    let _clearing = self.checkpointing.read().await;
                     let checkpoint = pb::LeaseCheckpointRequest {
                         checkpoints: vec![pb::LeaseCheckpoint { id: id.0, remaining_ttl: 0 }],
                     };

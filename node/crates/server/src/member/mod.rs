@@ -64,6 +64,9 @@ pub struct Member {
     pub(crate) index_cache: IndexCache,
     pub(crate) password_hashing: PasswordHashing,
     pub(crate) verified_tokens: VerifiedTokens,
+    /// Locked from the choice of lease checkpoints until they are applied, and shared by the renewals
+    /// that clear one. So no checkpoint from before a renewal comes after its entry.
+    pub(crate) checkpointing: tokio::sync::RwLock<()>,
     /// The number of leader changes before the last [`Member::catch_up`].
     pub(crate) caught_up_with: AtomicU64,
 }
