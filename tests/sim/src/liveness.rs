@@ -58,10 +58,14 @@ pub(crate) struct Stopwatch {
 
 impl Stopwatch {
     /// `None` unless the cluster is calm.
-    pub(crate) fn start(world: &World) -> Option<Stopwatch> {
+    pub(crate) fn start(world: &World, machine: MachineId) -> Option<Stopwatch> {
         let began_us = world.now_us();
         let stalled_ns = world.kernel.borrow().stalled_ns();
-        calm_since_us(world).map(|_| Stopwatch { began_us, stalled_ns })
+        let served_us = world.cluster.borrow().nodes[&machine].served_us;
+        // Otherwise it may still be catching up, which has the bound of liveness.
+        let has_served =
+            |calm_us: &u64| served_us.iter().all(|us| us + CALM_AFTER_US / 2 > *calm_us);
+        calm_since_us(world).filter(has_served).map(|_| Stopwatch { began_us, stalled_ns })
     }
 
     /// Checks the time of a successful call. It may have waited for all stalls meanwhile, for one
@@ -121,10 +125,14 @@ fn check(world: &World) {
     let cluster = world.cluster.borrow();
     let is_healthy = |machine| cluster.healthy_since_us(machine).is_some_and(|us| us <= since_us);
     let memberships = world.properties.borrow().logs.possible_memberships();
-    if !memberships.iter().all(|membership| membership.has_quorum(is_healthy)) {
+    if memberships.is_empty()
+        || !memberships.iter().all(|membership| membership.has_quorum(is_healthy))
+    {
         return;
     }
-    world.reach("liveness checked");
+    if memberships[0].voters().into_iter().any(|voter| cluster.healthy_since_us(voter).is_none()) {
+        world.reach("liveness checked next to a sick voter");
+    }
     let is_settled = |machine: &MachineId| {
         let node = &cluster.nodes[machine];
         is_healthy(*machine) || (node.started_us.is_none() && node.ended_us <= since_us)

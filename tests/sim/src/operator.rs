@@ -165,6 +165,11 @@ impl Operator {
         let machine = leader.unwrap_or_else(|| any_member(&world));
         let began_us = world.now_us();
         world.line(format_args!("operator asks n{machine} for {change:?}"));
+        let was_asked = |machine| world.cluster.borrow().nodes[&machine].may_be_removed;
+        let first_removal = match change {
+            Change::Remove(machine) if !was_asked(machine) => Some(machine),
+            _ => None,
+        };
         let result = self.send(machine, change, before).await;
         world.headline(format_args!("operator has asked n{machine} for {change:?}: {result:?}"));
         let is_certain = began_us > self.doubts_until_us;
@@ -175,7 +180,14 @@ impl Operator {
                     self.doubtful_removals.push(machine);
                 }
             }
-            (Err(_), _) => world.reach("change refused"),
+            (Err(_), _) => {
+                world.reach("change refused");
+                // A damaged member may fail after it has proposed the change.
+                let mut cluster = world.cluster.borrow_mut();
+                if let Some(kept) = first_removal.filter(|_| !cluster.nodes[&machine].is_damaged) {
+                    cluster.node(kept).may_be_removed = false;
+                }
+            }
             (Ok(()), Change::MoveLeader(_)) => world.reach("leader moved"),
             (Ok(()), _) => {
                 world.reach(change.name());

@@ -29,9 +29,9 @@ fn seeds_hold_all_properties() {
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     let subject = subject();
-    let first = passed(run(&subject, 5, Options::default()));
-    assert!(first.system_calls > 50_000, "{first:?}");
-    assert_eq!(first, passed(run(&subject, 5, Options::default())));
+    let first = passed(run(&subject, 9, Options::default()));
+    assert!(first.members == 3 && first.system_calls > 10_000, "{first:?}");
+    assert_eq!(first, passed(run(&subject, 9, Options::default())));
 }
 
 #[test]

@@ -39,6 +39,8 @@ pub(crate) struct Thread {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Progress {
     pub has_waited: bool,
+    /// It has had its effect, and only waits.
+    pub is_done: bool,
     pub deadline: Option<u64>,
 }
 

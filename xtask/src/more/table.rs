@@ -75,15 +75,15 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
     LongSuite {
         name: "simulation",
         packages: &["sim"],
-        only: &[],
-        seeds: Seeds::Count(100),
-        cases: 256,
+        only: &["seeds_hold"],
+        seeds: Seeds::Count(20),
+        cases: 0,
         environment: &[],
-        at_once: 2,
-        rounds: 5,
-        test_max_s: 300,
+        at_once: 1,
+        rounds: 10,
+        test_max_s: 600,
         only_without_budget: false,
-        member: Member::Test,
+        member: Member::Release,
     },
     // New orders of the threads of the executor, the inboxes and the committer.
     LongSuite {

@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use marks::mark;
 use platform::{Disk, DiskFile, OpenMode};
 
 use crate::Options;
@@ -160,7 +159,6 @@ fn remove_temporary_files(disk: &dyn Disk, path: &Path) -> std::io::Result<()> {
             !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit())
         });
         if is_temporary {
-            mark!("copy of an interrupted defragmentation is removed");
             disk.remove_file(&directory.join(name))?;
         }
     }

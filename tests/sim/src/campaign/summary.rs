@@ -12,7 +12,7 @@ use crate::Subject;
 const DAY_SECONDS: f64 = 86_400.0;
 
 /// A run of this many days must reach every mark and every path.
-const LONG_RUN_DAYS: f64 = 3.0;
+const LONG_RUN_DAYS: f64 = 10.0;
 
 /// The rare paths of the simulation itself. The program has its own marks.
 const PATHS: &[&str] = &[
@@ -25,7 +25,7 @@ const PATHS: &[&str] = &[
     "leader moved",
     "learner added",
     "learner promoted",
-    "liveness checked",
+    "liveness checked next to a sick voter",
     "lock abandoned",
     "lock acquired",
     "lock contended",

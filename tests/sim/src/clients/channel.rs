@@ -51,7 +51,7 @@ impl Channel {
         world.observe(Observation::Call(number, call.clone()));
         let Call { request, login } = self.tampered(call);
         let token = login.as_ref().map(|login| login.token.as_str());
-        let stopwatch = Stopwatch::start(world);
+        let stopwatch = Stopwatch::start(world, machine);
         let mut reply = methods::send(Target { channel: self, machine, token }, &request).await;
         // A damaged member may fail in any way.
         if reply.is_err() && world.cluster.borrow().nodes[&machine].is_damaged {

@@ -54,6 +54,7 @@ pub(crate) fn burst(world: &Rc<World>, machine: Option<MachineId>, clients: u64,
         return;
     }
     let channel = Channel::new(world);
+    world.headline(format_args!("{clients} clients make {calls} calls each"));
     let only_puts = world.one_in(3);
     if world.one_in(3) {
         world.spawn(backups::take(channel.clone(), machine.unwrap_or_else(|| any_member(world))));

@@ -34,6 +34,9 @@ pub(crate) fn damage(world: &Rc<World>, machine: MachineId) {
     world.headline(format_args!("fault: n{machine} has {} damaged at {offset}", path.display()));
     world.reach("file damaged");
     world.counters.borrow_mut().faults += 1;
+    if path.starts_with(WAL) {
+        world.properties.borrow_mut().logs.on_damage(machine);
+    }
     // A cache is never needed.
     world.cluster.borrow_mut().node(machine).is_damaged = path != Path::new(INDEX_CACHE);
     if !world.one_in(3) {

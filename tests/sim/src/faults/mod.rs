@@ -111,7 +111,12 @@ pub(crate) fn start(world: &Rc<World>) {
 
 async fn cause_faults(world: Rc<World>) {
     let mut faults: Vec<Fault> = FAULTS.iter().copied().filter(|_| world.one_in(2)).collect();
-    faults.push(world.pick(FAULTS));
+    // That one takes a third of a run.
+    faults.push(if world.one_in(20) {
+        Fault::Scenario(Scenario::NoDatabase)
+    } else {
+        world.pick(FAULTS)
+    });
     world.sleep(FAULTS_FROM_US).await;
     loop {
         let gap_us = world.between(0..world.settings.fault_gap_us);

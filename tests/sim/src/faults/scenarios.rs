@@ -4,11 +4,11 @@
 use std::rc::Rc;
 
 use futures::future::join;
-use simkernel::MachineId;
+use simkernel::{DiskFault, MachineId};
 
 use super::conditions::{impose, links};
 use super::crashes::{self, Crash};
-use crate::cluster::{Effect, LinkFault};
+use crate::cluster::{Effect, LinkFault, SNAP};
 use crate::world::World;
 use crate::{MILLISECOND_US, SECOND_US, clients};
 
@@ -24,6 +24,8 @@ pub(super) enum Scenario {
     /// The peers of a follower cannot open their streams to it, so it posts each message, on
     /// connections that break.
     OnlyPosts,
+    /// No member can write its database while clients go on writing, so no leader finds a successor.
+    NoDatabase,
 }
 
 pub(super) async fn play(world: &Rc<World>, scenario: Scenario) {
@@ -41,6 +43,7 @@ pub(super) async fn play(world: &Rc<World>, scenario: Scenario) {
             world.cluster.borrow_mut().hurries_until_us = world.now_us() + us;
             isolate(world, follower, us).await;
         }
+        Scenario::NoDatabase => hang_databases(world).await,
         Scenario::OnlyPosts => only_posts(world, follower).await,
     }
 }
@@ -81,6 +84,14 @@ async fn depose(world: &Rc<World>, leader: MachineId) {
         clients::burst(world, Some(leader), 8, 1);
     };
     join(pause, isolate(world, leader, us + SECOND_US)).await;
+}
+
+async fn hang_databases(world: &Rc<World>) {
+    let all = world.cluster.borrow().supervised();
+    let hangs = |machine| Effect::Disk { machine, prefix: SNAP, fault: DiskFault::Hangs };
+    let effects = all.iter().copied().map(hangs).collect();
+    let writes = async { clients::burst(world, None, 8, 12) };
+    join(impose(world, all, effects, 35 * SECOND_US), writes).await;
 }
 
 async fn only_posts(world: &Rc<World>, follower: MachineId) {

@@ -42,6 +42,7 @@ struct Log {
     /// The indexes of all its membership changes.
     changes: Vec<u64>,
     state: HardState,
+    is_damaged: bool,
 }
 
 struct Synced {
@@ -60,9 +61,13 @@ impl Logs {
         offset: u64,
         bytes: &[u8],
     ) -> bool {
-        let unsynced = self.members.entry(machine).or_default().unsynced.entry(file).or_default();
-        // A start copies a segment with a torn tail, and writes one again whose sync has failed.
-        let is_copy = path.ends_with(".broken") || (path.ends_with(".wal") && unsynced.has(offset));
+        let log = self.members.entry(machine).or_default();
+        let unsynced = log.unsynced.entry(file).or_default();
+        // A start copies a segment with a torn tail, and writes one again from its beginning if its
+        // sync has failed.
+        let is_repeated = path.ends_with(".wal") && unsynced.has(offset);
+        let is_copy =
+            path.ends_with(".broken") || (is_repeated && (offset == 0 || !log.is_damaged));
         if !is_copy {
             unsynced.write(offset, bytes);
         }
@@ -74,6 +79,11 @@ impl Logs {
         for unsynced in self.members.entry(machine).or_default().unsynced.values_mut() {
             unsynced.may_be_lost = true;
         }
+    }
+
+    /// A damaged log may seem to end earlier, and its member then continues from there.
+    pub(crate) fn on_damage(&mut self, machine: MachineId) {
+        self.members.entry(machine).or_default().is_damaged = true;
     }
 
     /// One file of a member's log has become durable, or all of them.
@@ -194,7 +204,7 @@ impl Logs {
         let log = self.members.entry(machine).or_default();
         let before = std::mem::replace(&mut log.state, state);
         let has_voted_twice = state.term == before.term && ![0, state.vote].contains(&before.vote);
-        if state.term < before.term || has_voted_twice {
+        if (state.term < before.term || has_voted_twice) && !log.is_damaged {
             return Err(Violation::new(
                 "raft",
                 format!("n{machine} has {state:?} after {before:?}"),

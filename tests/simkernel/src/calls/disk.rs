@@ -63,8 +63,16 @@ impl Kernel {
         let disk = self.machines[call.machine].disk.clone();
         if let Object::Directory { path, .. } = self.object(call.machine, call.arguments[0])? {
             let path = path.clone();
+            // A sync need not cover the changes that other threads make while it waits.
+            let is_new = !self.progress(call).has_waited;
+            if is_new && self.machines[call.machine].disk_faults.is_empty() && self.rng.one_in(2) {
+                disk.sync_dir(Path::new(&*path))?;
+                self.progress(call).is_done = true;
+            }
             self.use_disk(call, &path, DiskOperation::Sync)?;
-            disk.sync_dir(Path::new(&*path))?;
+            if !self.progress(call).is_done {
+                disk.sync_dir(Path::new(&*path))?;
+            }
             return Ok(0);
         }
         let file = self.file(call)?;
