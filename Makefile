@@ -10,6 +10,7 @@
 #   make qualify  everything that has not passed on this code, for hours; SUITES="fuzz bench" selects some
 #   make tools    real etcd and its tools, at target/tools
 #   make more     the long suites; SUITES="history walks" selects some, BUDGET_S=600 stops after that many seconds
+#   make simulate members on a simulated kernel with faults; ARGS="--days 10", ARGS="--seed 7 --trace"
 #   make chaos-membership SEED=1 WALKS=200 STEPS=30
 #                 random walks through memberships, with kills and cut links; AT_ONCE=2, TIME_S=200 for one walk
 #   make test-profiles
@@ -39,7 +40,7 @@
 # Tests are built for the whole workspace in one call. A single package, or programs without tests, would need other
 # features of the same libraries, and cargo would compile these once more.
 
-.PHONY: help run test test-all test-changed check docs qualify kube-scenarios test-profiles tools more chaos-membership bench bench-size bench-operator bench-backup image-etcd release test-release need-rust need-go
+.PHONY: help run test test-all test-changed check docs qualify kube-scenarios test-profiles tools more simulate chaos-membership bench bench-size bench-operator bench-backup image-etcd release test-release need-rust need-go
 .DEFAULT_GOAL := help
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
@@ -83,6 +84,10 @@ tools: need-rust need-go
 
 more: need-rust
 	@cargo xtask more $(SUITES) $(if $(BUDGET_S),BUDGET_S=$(BUDGET_S))
+
+simulate: need-rust
+	$(BUILD_RELEASE) --package sim --bin quorate --bin sim
+	@exec $(TARGET)/release/sim $(ARGS)
 
 chaos-membership: need-rust
 	cargo build --workspace --all-targets
