@@ -115,6 +115,7 @@ impl Settings {
             settings.members = 3;
             settings.has_users = breakage == Breakage::ReadWithoutPermission;
             settings.quota_bytes = None;
+            settings.think_us = SECOND_US / 4;
         }
         settings
     }

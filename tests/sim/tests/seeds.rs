@@ -35,52 +35,19 @@ fn the_same_seed_gives_the_same_trace() {
 }
 
 #[test]
-fn detects_disks_that_ignore_syncs() {
+fn deliberate_faults_violate_their_properties() {
+    let subject = subject();
+    let detects =
+        |breakage, properties, unchecked| detects(&subject, breakage, properties, unchecked);
     detects(Breakage::NoSync, &["raft", "exit", "records"], &[]);
-}
-
-#[test]
-fn detects_reads_without_a_read_index() {
     detects(Breakage::StaleRead, &["serializability"], &[]);
-}
-
-#[test]
-fn detects_a_read_without_permission() {
     detects(Breakage::ReadWithoutPermission, &["serializability"], &[]);
-}
-
-#[test]
-fn detects_a_lease_that_ends_early() {
     detects(Breakage::FastClock, &["leases"], &["mutual exclusion"]);
-}
-
-#[test]
-fn detects_two_holders_of_a_lock() {
     detects(Breakage::FastClock, &["mutual exclusion"], &["leases"]);
-}
-
-#[test]
-fn detects_dropped_events() {
     detects(Breakage::DroppedEvents, &["watches"], &[]);
-}
-
-#[test]
-fn detects_a_changed_record() {
     detects(Breakage::ChangedRecord, &["records"], &["hashes", "alarms", "log", "serializability"]);
-}
-
-#[test]
-fn detects_different_hashes() {
     detects(Breakage::ChangedRecord, &["hashes"], &["records", "alarms", "log", "serializability"]);
-}
-
-#[test]
-fn detects_an_alarm_without_a_cause() {
     detects(Breakage::FalseAlarm, &["alarms"], &[]);
-}
-
-#[test]
-fn detects_a_healthy_majority_without_progress() {
     detects(Breakage::Stuck, &["liveness"], &[]);
 }
 
@@ -99,10 +66,14 @@ fn passed(result: Result<Report, Failure>) -> Report {
 }
 
 /// Runs seeds until the fault violates one of these properties.
-fn detects(breakage: Breakage, properties: &[&str], unchecked: &'static [&'static str]) {
-    let subject = subject();
+fn detects(
+    subject: &Rc<Subject>,
+    breakage: Breakage,
+    properties: &[&str],
+    unchecked: &'static [&'static str],
+) {
     let options = Options { breakage, unchecked, ..Options::default() };
-    let mut failures = (0..ATTEMPTS).filter_map(|seed| run(&subject, seed, options).err());
+    let mut failures = (0..ATTEMPTS).filter_map(|seed| run(subject, seed, options).err());
     let Some(failure) = failures.find(|failure| properties.contains(&failure.violation.property))
     else {
         panic!("{breakage:?} has violated none of {properties:?} in {ATTEMPTS} seeds");

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::conditions::impose;
 use super::crashes::{Crash, crash};
 use crate::calls::Request;
-use crate::clients::Channel;
+use crate::clients::{self, Channel};
 use crate::cluster::{DATABASE, Effect};
 use crate::world::World;
 use crate::{Breakage, FAULTS_TO_US, SECOND_US, workloads};
@@ -36,15 +36,18 @@ pub(super) async fn run(world: Rc<World>) {
                 alarm: pb::AlarmType::Nospace.into(),
                 member_id: 1,
             };
-            // Another seed is tried if a fault prevents it.
+            // Another seed is tried if it fails.
             let _ = channel.call_as_root(1, Request::Alarm(alarm)).await;
         }
         Breakage::ChangedRecord => {
             let _ = channel
                 .call_as_root(1, Request::Kv(workloads::put("marked".into(), MARKED, 0)))
                 .await;
-            world.sleep(2 * SECOND_US).await;
+            // Until the record is in the file.
+            let _ = channel.call_as_root(1, Request::Defragment).await;
             change_record(&world);
+            clients::compare_hashes(&channel, &[1, 2, 3], world.revision.get()).await;
+            crash(&world, 1, Crash::Kill, 0);
         }
         Breakage::Stuck => {
             let effects = vec![Effect::Pause(1), Effect::Pause(2)];

@@ -25,7 +25,7 @@ use self::scenarios::{Scenario, isolate, others};
 use crate::clients::{self, any_member};
 use crate::cluster::{AwaitedLine, CLIENTS, DATA, Effect, LinkFault, SNAP, WAL};
 use crate::world::World;
-use crate::{MILLISECOND_US, SECOND_US};
+use crate::{Breakage, MILLISECOND_US, SECOND_US};
 
 /// The first members must have found each other.
 const FAULTS_FROM_US: u64 = 3 * SECOND_US;
@@ -104,7 +104,10 @@ const FAULTS: &[Fault] = &[
 ];
 
 pub(crate) fn start(world: &Rc<World>) {
-    world.spawn(cause_faults(world.clone()));
+    // Other faults could keep a deliberate one from happening, but reads are stale only with them.
+    if matches!(world.options.breakage, Breakage::Nothing | Breakage::StaleRead) {
+        world.spawn(cause_faults(world.clone()));
+    }
     world.spawn(stalls::run(world.clone()));
     world.spawn(breakages::run(world.clone()));
 }

@@ -7,10 +7,10 @@ use platform::{Disk as _, Rng as _};
 use testplatform::{Fault, FaultOperation};
 
 use super::{Call, Outcome, Stop};
-use crate::MICROSECOND;
 use crate::descriptions::Object;
 use crate::kernel::{Kernel, Notice};
 use crate::machine::{DiskFault, DiskOperation};
+use crate::{MICROSECOND, PAGE_BYTES};
 
 /// The longest time of an operation that only the page cache serves.
 const CACHED_NS: u64 = 50 * MICROSECOND;
@@ -38,9 +38,11 @@ impl Kernel {
     pub(super) fn write_at(&mut self, call: &Call) -> Outcome {
         let [_, address, mut len, offset, ..] = call.arguments;
         let file = self.file(call)?;
+        // Space runs out at the end of a block.
+        let in_block = (offset + 1).next_multiple_of(PAGE_BYTES) - offset;
         match self.use_disk(call, &file.path, DiskOperation::Write) {
-            Err(Stop::Fails(libc::ENOSPC)) if len > 1 && self.rng.one_in(4) => {
-                len = 1 + self.rng.below(len - 1);
+            Err(Stop::Fails(libc::ENOSPC)) if len > in_block && self.rng.one_in(2) => {
+                len = in_block
             }
             result => result?,
         }
