@@ -14,7 +14,7 @@ use crate::calls::{Request, Response};
 use crate::clients::{self, Channel};
 use crate::cluster::Stage;
 use crate::liveness::{self, BOUND_US};
-use crate::properties::{Checked, Violation};
+use crate::violation::{Checked, Violation};
 use crate::world::World;
 use crate::{CLIENTS_TO_US, MILLISECOND_US, SECOND_US, members, workloads};
 

@@ -28,19 +28,21 @@ mod logs;
 mod members;
 mod model;
 mod operator;
+mod promptness;
 mod properties;
 mod report;
 mod run;
 mod settings;
 mod subject;
 mod trace;
+mod violation;
 mod workloads;
 mod world;
 
-pub use properties::Violation;
 pub use report::{Failure, Report};
 pub use run::run;
 pub use subject::Subject;
+pub use violation::Violation;
 
 /// Simulated time is counted in microseconds.
 const MILLISECOND_US: u64 = 1000;

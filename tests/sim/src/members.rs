@@ -5,15 +5,13 @@ use std::path::Path;
 use std::rc::Rc;
 
 use platform::Disk as _;
-use simkernel::{Command, End, Machine, MachineId};
+use simkernel::{Ambush, Command, End, Machine, MachineId};
 
 use crate::cluster::{CLIENT_PORT, DATA, Node, PEER_PORT, Stage, WAL, peer_url};
 use crate::properties::Observation;
+use crate::settings::DRIFT_PPM_MAX;
 use crate::world::World;
-use crate::{Breakage, FAULTS_TO_US, MILLISECOND_US, SECOND_US, faults};
-
-/// The clock of a machine is off by at most this many millionths.
-pub(crate) const DRIFT_PPM_MAX: u64 = 10_000;
+use crate::{Breakage, FAULTS_TO_US, MILLISECOND_US, SECOND_US};
 
 /// Longest time until a member that has ended by itself is started again.
 const RESTART_US: u64 = 2 * SECOND_US;
@@ -49,6 +47,10 @@ pub(crate) fn add_machine(world: &World) -> MachineId {
     machine.sync_ns = sync_ns / 4..sync_ns;
     machine.observed = Some(WAL);
     machine.disk.set_ignore_syncs(world.options.breakage == Breakage::NoSync);
+    // Some first starts are interrupted.
+    if world.one_in(12) && world.options.breakage == Breakage::Nothing {
+        machine.ambush = Some(Ambush { prefix: DATA, from: None, after: world.between(0..40) });
+    }
     let node = Node { disk: machine.disk.clone(), ..Node::default() };
     let mut kernel = world.kernel.borrow_mut();
     let added = kernel.add_machine(machine);
@@ -56,9 +58,7 @@ pub(crate) fn add_machine(world: &World) -> MachineId {
         kernel.link(added, other).delay_ns = world.settings.delay_us * 1000;
         kernel.link(other, added).delay_ns = world.settings.delay_us * 1000;
     }
-    drop(kernel);
     world.cluster.borrow_mut().nodes.insert(added, node);
-    faults::ambush_first_start(world, added);
     added
 }
 
@@ -141,7 +141,7 @@ pub(crate) fn on_end(world: &Rc<World>, machine: MachineId, end: &End) {
 }
 
 /// Takes a line of a member's standard error.
-pub(crate) fn on_log_line(world: &Rc<World>, machine: MachineId, line: &str) {
+pub(crate) fn on_log_line(world: &World, machine: MachineId, line: &str) {
     let level = line.split('"').nth(3).filter(|_| line.starts_with('{')).unwrap_or("error");
     let message = line.split_once("\"msg\":").map_or(line, |(_, message)| message);
     let is_election = message.contains("became leader at term");
@@ -150,7 +150,6 @@ pub(crate) fn on_log_line(world: &Rc<World>, machine: MachineId, line: &str) {
     } else {
         world.line(format_args!("n{machine} {level}: {message}"));
     }
-    faults::on_log_line(world, machine, message);
     let mut cluster = world.cluster.borrow_mut();
     if is_election {
         cluster.leader = Some(machine);

@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::SECOND_US;
-use crate::properties::Violation;
+use crate::violation::Violation;
 
 /// What the tasks of a run count.
 #[derive(Debug, Default)]

@@ -5,9 +5,9 @@ use std::rc::Rc;
 use simkernel::{Kernel, Machine, Notice};
 
 use crate::executor::Executor;
-use crate::properties::Checked;
 use crate::report::{Failure, Report};
 use crate::subject::Subject;
+use crate::violation::Checked;
 use crate::world::World;
 use crate::{MILLISECOND_US, Options, clients, faults, healing, liveness, members, operator};
 
@@ -72,6 +72,7 @@ fn take(world: &Rc<World>, notice: Notice) {
         Notice::Ended { machine, end } => members::on_end(world, machine, &end),
         Notice::Logged { machine, text } => {
             for line in text.lines() {
+                faults::on_log_line(world, machine, line);
                 members::on_log_line(world, machine, line);
             }
         }

@@ -7,6 +7,9 @@ use platform::{Rng, SeededRng};
 
 use crate::{Breakage, MILLISECOND_US, SECOND_US};
 
+/// The clock of a machine is off by at most this many millionths.
+pub(crate) const DRIFT_PPM_MAX: u64 = 10_000;
+
 /// A flag keeps its default in one of four runs, and otherwise has one of these values.
 const FLAGS: &[(&str, &[&str])] = &[
     ("snapshot-count", &["20", "80", "200"]),

@@ -15,11 +15,12 @@ use simkernel::Kernel;
 use crate::calls::Login;
 use crate::cluster::Cluster;
 use crate::executor::Task;
-use crate::properties::{Checked, Observation, Properties, Violation};
+use crate::properties::{Observation, Properties};
 use crate::report::Counters;
 use crate::settings::{Settings, pick};
 use crate::subject::Subject;
 use crate::trace::Trace;
+use crate::violation::{Checked, Violation};
 use crate::{FAULTS_TO_US, Options};
 
 const MICROSECOND_NS: u64 = 1000;

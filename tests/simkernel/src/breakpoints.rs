@@ -4,21 +4,11 @@
 //! A breakpoint replaces the first byte of an instruction by `int3`, and is removed when a thread
 //! reaches it. One for coverage takes no simulated time, so it does not change the run.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use crate::ids::{MachineId, ThreadId};
 use crate::kernel::Kernel;
-use crate::machine::MachineId;
 use crate::process::Process;
-use crate::scheduler::ThreadId;
 
 const INT3: u8 = 0xcc;
-
-/// The breakpoints of a process, by addresses of its program.
-#[derive(Default)]
-pub(crate) struct Breakpoints {
-    replaced_bytes: BTreeMap<u64, u8>,
-    stalls: BTreeSet<u64>,
-}
 
 impl Kernel {
     /// Stalls the next thread of a machine that reaches one of these addresses of the program, once

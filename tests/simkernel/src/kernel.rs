@@ -8,11 +8,12 @@ use std::task::Waker;
 use platform::SeededRng;
 
 use crate::cpu::Cpu;
-use crate::descriptions::{Description, DescriptionId};
-use crate::machine::{Machine, MachineId};
+use crate::descriptions::Description;
+use crate::ids::{DescriptionId, EventKey, MachineId, ThreadId};
+use crate::machine::Machine;
 use crate::network::{Link, Network, Owner, Signal, SocketId};
-use crate::process::End;
-use crate::scheduler::{Pace, Thread, ThreadId};
+use crate::process::{End, Thread};
+use crate::{MICROSECOND, MILLISECOND};
 
 /// Simulated machines and their network. A process of the host has one at a time.
 pub struct Kernel {
@@ -39,6 +40,17 @@ pub struct Kernel {
     has_woken_owner: bool,
     /// Last, so that the processes have ended before the next simulation begins.
     pub(crate) cpu: Cpu,
+}
+
+/// How long the steps of threads take.
+#[derive(Debug, Clone, Copy)]
+pub struct Pace {
+    /// The longest time of a system call, with the code before the next one.
+    pub call_ns: u64,
+    /// The longest time for which a thread loses its core.
+    pub stall_ns: u64,
+    /// That happens at one in this many system calls; 0 for never.
+    pub calls_per_stall: u64,
 }
 
 /// Something that a process has done.
@@ -71,15 +83,18 @@ pub enum Notice {
     },
 }
 
-/// The time of an event, and its number among all.
-pub(crate) type EventKey = (u64, u64);
-
 pub(crate) enum Event {
     Thread(ThreadId),
     Timer(DescriptionId),
     Transmit(SocketId),
     Probe(SocketId),
     Owner(Waker),
+}
+
+impl Default for Pace {
+    fn default() -> Pace {
+        Pace { call_ns: 5 * MICROSECOND, stall_ns: MILLISECOND, calls_per_stall: 0 }
+    }
 }
 
 impl Kernel {

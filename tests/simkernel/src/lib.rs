@@ -27,7 +27,9 @@ mod calls;
 #[expect(unsafe_code, reason = "it runs foreign machine code, and takes over its system calls")]
 mod cpu;
 mod descriptions;
+mod ids;
 mod kernel;
+mod lifecycle;
 mod lines;
 mod loader;
 mod machine;
@@ -39,14 +41,14 @@ mod program;
 mod scheduler;
 mod shortcuts;
 
-pub use kernel::{Kernel, Notice};
+pub use ids::MachineId;
+pub use kernel::{Kernel, Notice, Pace};
 pub use lines::Line;
 pub use loader::Command;
-pub use machine::{Ambush, Clock, DiskFault, DiskOperation, Machine, MachineId};
+pub use machine::{Ambush, Clock, DiskFault, DiskOperation, Machine};
 pub use network::{Link, SocketId};
 pub use process::End;
 pub use program::Program;
-pub use scheduler::Pace;
 
 /// Simulated time is counted in nanoseconds.
 const MICROSECOND: u64 = 1000;

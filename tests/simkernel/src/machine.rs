@@ -4,14 +4,11 @@ use std::ops::Range;
 
 use testplatform::MemDisk;
 
+use crate::ids::ThreadId;
 use crate::process::Process;
-use crate::scheduler::ThreadId;
 use crate::{MICROSECOND, MILLISECOND, SECOND};
 
 const MILLION: i64 = 1_000_000;
-
-/// Machine `n` has the addresses `10.0.*.n`.
-pub type MachineId = usize;
 
 /// [`Kernel::machine`](crate::Kernel::machine) changes it.
 pub struct Machine {

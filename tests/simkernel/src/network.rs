@@ -20,8 +20,7 @@ use libc::{EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLOUT, EPOLLRDHUP};
 use platform::{Rng as _, SeededRng};
 
 use crate::MICROSECOND;
-use crate::descriptions::DescriptionId;
-use crate::machine::MachineId;
+use crate::ids::{DescriptionId, MachineId};
 
 /// A connection has one of these windows.
 const WINDOW_BYTES: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];

@@ -13,53 +13,15 @@
 
 use platform::Rng as _;
 
+use crate::MICROSECOND;
 use crate::calls::{Call, Stop};
 use crate::cpu::{Registers, Trap};
-use crate::kernel::{Event, EventKey, Kernel};
-use crate::machine::MachineId;
-use crate::process::End;
-use crate::{MICROSECOND, MILLISECOND};
+use crate::ids::{MachineId, ThreadId};
+use crate::kernel::{Event, Kernel};
+use crate::process::{End, Progress, Thread};
 
 /// The delays of [`Kernel::stall_ns`] begin here.
 const STALL_NS_MIN: u64 = 20 * MICROSECOND;
-
-pub(crate) type ThreadId = usize;
-
-pub(crate) struct Thread {
-    pub machine: MachineId,
-    pub registers: Registers,
-    /// The system call that has not returned yet.
-    pub call: Option<Progress>,
-    /// The word that is cleared when the thread ends, for those that join it; 0 if there is none.
-    pub end_word: u64,
-    event: Option<EventKey>,
-}
-
-/// What a system call keeps while it waits.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Progress {
-    pub has_waited: bool,
-    /// It has had its effect, and only waits.
-    pub is_done: bool,
-    pub deadline: Option<u64>,
-}
-
-/// How long the steps of threads take.
-#[derive(Debug, Clone, Copy)]
-pub struct Pace {
-    /// The longest time of a system call, with the code before the next one.
-    pub call_ns: u64,
-    /// The longest time for which a thread loses its core.
-    pub stall_ns: u64,
-    /// That happens at one in this many system calls; 0 for never.
-    pub calls_per_stall: u64,
-}
-
-impl Default for Pace {
-    fn default() -> Pace {
-        Pace { call_ns: 5 * MICROSECOND, stall_ns: MILLISECOND, calls_per_stall: 0 }
-    }
-}
 
 impl Kernel {
     pub(crate) fn start_thread(&mut self, machine: MachineId, registers: Registers) -> ThreadId {

@@ -12,7 +12,7 @@ use simkernel::MachineId;
 use super::connection::Connection;
 use super::methods;
 use crate::calls::{Call, Login, ROOT, Reply, Request, Response};
-use crate::liveness::{self, Stopwatch};
+use crate::promptness::{self, Stopwatch};
 use crate::properties::Observation;
 use crate::world::World;
 use crate::{Breakage, SECOND_US};
@@ -153,7 +153,7 @@ impl Channel {
 
     async fn connection(&self, machine: MachineId) -> Result<Rc<Connection>, Error> {
         // A connection from before the calm may still wait to send a lost packet again.
-        let calm_us = liveness::calm_since_us(&self.world).unwrap_or(0);
+        let calm_us = promptness::calm_since_us(&self.world).unwrap_or(0);
         self.connections.borrow_mut().retain(|_, connection| connection.opened_us >= calm_us);
         if let Some(connection) = self.connections.borrow().get(&machine) {
             return Ok(connection.clone());

@@ -34,6 +34,19 @@ pub(super) async fn impose(world: &World, sick: Vec<MachineId>, effects: Vec<Eff
     apply(world);
 }
 
+/// The members except this one.
+pub(super) fn others(world: &World, machine: MachineId) -> Vec<MachineId> {
+    let mut others = world.cluster.borrow().supervised();
+    others.retain(|other| *other != machine);
+    others
+}
+
+/// Cuts all links of a member to its peers.
+pub(super) async fn isolate(world: &World, machine: MachineId, us: u64) {
+    let cut = links(&[machine], &others(world, machine), LinkFault::Cut);
+    impose(world, vec![machine], cut, us).await;
+}
+
 /// Both directions of the links between two groups.
 pub(super) fn links(side: &[MachineId], others: &[MachineId], fault: LinkFault) -> Vec<Effect> {
     let pairs = side.iter().flat_map(|first| others.iter().map(move |second| (*first, *second)));

@@ -5,11 +5,11 @@ use std::rc::Rc;
 use raftpb::EntryType;
 use simkernel::{Ambush, DiskOperation, MachineId};
 
-use super::scenarios::isolate;
+use super::conditions::isolate;
 use crate::cluster::{DATA, SNAP, WAL};
 use crate::logs::records::{self, Record};
 use crate::world::World;
-use crate::{Breakage, FAULTS_TO_US, SECOND_US, members};
+use crate::{FAULTS_TO_US, SECOND_US, members};
 
 /// After this time Kubernetes kills a process that does not stop.
 const GRACE_US: u64 = 30 * SECOND_US;
@@ -44,14 +44,6 @@ pub(super) fn crash(world: &Rc<World>, machine: MachineId, crash: Crash, us: u64
             world.spawn(expect_stop(world.clone(), machine, started_us));
         }
         Crash::Stop => {}
-    }
-}
-
-/// Interrupts the first start of a member, in one of several cases.
-pub(crate) fn ambush_first_start(world: &World, machine: MachineId) {
-    if world.one_in(12) && world.options.breakage == Breakage::Nothing {
-        let ambush = Ambush { prefix: DATA, from: None, after: world.between(0..40) };
-        world.kernel.borrow_mut().machine(machine).ambush = Some(ambush);
     }
 }
 

@@ -17,11 +17,11 @@ use std::task::Poll;
 
 use simkernel::{DiskFault, DiskOperation, MachineId};
 
-use self::conditions::{impose, links};
+use self::conditions::{impose, isolate, links, others};
 use self::crashes::Crash;
-pub(crate) use self::crashes::{ambush_first_start, on_ambush, on_write};
+pub(crate) use self::crashes::{on_ambush, on_write};
 pub(crate) use self::damage::damage;
-use self::scenarios::{Scenario, isolate, others};
+use self::scenarios::Scenario;
 use crate::clients::{self, any_member};
 use crate::cluster::{AwaitedLine, CLIENTS, DATA, Effect, LinkFault, SNAP, WAL};
 use crate::world::World;
@@ -144,8 +144,8 @@ async fn cause_faults(world: Rc<World>) {
 }
 
 /// Sometimes strikes a member in one of the short steps that its log announces.
-pub(crate) fn on_log_line(world: &Rc<World>, machine: MachineId, message: &str) {
-    if world.has_faults() && STEPS.iter().any(|step| message.contains(step)) && world.one_in(5) {
+pub(crate) fn on_log_line(world: &Rc<World>, machine: MachineId, line: &str) {
+    if world.has_faults() && STEPS.iter().any(|step| line.contains(step)) && world.one_in(5) {
         world.spawn(strike_soon(world.clone(), machine));
     }
 }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use futures::future::join;
 use simkernel::{DiskFault, MachineId};
 
-use super::conditions::{impose, links};
+use super::conditions::{impose, isolate, others};
 use super::crashes::{self, Crash};
 use crate::cluster::{Effect, LinkFault, SNAP};
 use crate::world::World;
@@ -46,19 +46,6 @@ pub(super) async fn play(world: &Rc<World>, scenario: Scenario) {
         Scenario::NoDatabase => hang_databases(world).await,
         Scenario::OnlyPosts => only_posts(world, follower).await,
     }
-}
-
-/// The members except this one.
-pub(super) fn others(world: &World, machine: MachineId) -> Vec<MachineId> {
-    let mut others = world.cluster.borrow().supervised();
-    others.retain(|other| *other != machine);
-    others
-}
-
-/// Cuts all links of a member to its peers.
-pub(super) async fn isolate(world: &World, machine: MachineId, us: u64) {
-    let cut = links(&[machine], &others(world, machine), LinkFault::Cut);
-    impose(world, vec![machine], cut, us).await;
 }
 
 async fn long_tail(world: &Rc<World>, leader: MachineId) {

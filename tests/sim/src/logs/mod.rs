@@ -19,7 +19,7 @@ use testplatform::MemDisk;
 
 use self::membership::Membership;
 use self::records::{Record, Unsynced};
-use crate::properties::{Checked, Violation};
+use crate::violation::{Checked, Violation};
 
 #[derive(Default)]
 pub(crate) struct Logs {

@@ -9,10 +9,10 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use simkernel::MachineId;
 use testplatform::MemDisk;
 
-use super::{Checked, Violation};
 use crate::calls::{REQUEST_BYTES_MAX, Request};
 use crate::cluster::DATABASE;
 use crate::logs::membership::Membership;
+use crate::violation::{Checked, Violation};
 
 #[derive(Debug, Default)]
 pub(crate) struct Alarms {

@@ -9,7 +9,7 @@ use api::etcdserverpb::InternalRaftRequest;
 use prost::Message as _;
 use raftpb::{ConfChange, Entry, EntryType};
 
-use super::{Checked, Violation};
+use crate::violation::{Checked, Violation};
 
 #[derive(Debug, Default)]
 pub(super) struct AtMostOnce {

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use api::etcdserverpb as pb;
 use simkernel::MachineId;
 
-use super::{Checked, Violation};
 use crate::model::Model;
+use crate::violation::{Checked, Violation};
 
 #[derive(Debug, Default)]
 pub(super) struct Hashes {

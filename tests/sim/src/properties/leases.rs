@@ -6,11 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Checked, Operation, Violation};
+use super::Operation;
 use crate::SECOND_US;
 use crate::calls::{Reply, Request, Response};
-use crate::members::DRIFT_PPM_MAX;
 use crate::model::Step;
+use crate::settings::DRIFT_PPM_MAX;
+use crate::violation::{Checked, Violation};
 
 #[derive(Debug, Default)]
 pub(super) struct Leases {

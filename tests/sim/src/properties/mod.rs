@@ -1,5 +1,6 @@
 //! The properties that are checked against the model, one per file. `logs` checks those of raft,
-//! `members` the exits and log lines, `operator` the quorum, and `liveness` and `healing` the progress.
+//! `members` the exits and log lines, `operator` the quorum, and `liveness`, `promptness` and `healing`
+//! the progress.
 //!
 //! An observation waits until an entry is committed that was first synced after it. Then the model
 //! executes the entries from before the observation, and the observation is checked. So each check
@@ -34,26 +35,7 @@ pub(crate) use self::watches::revision_of;
 use crate::calls::{Call, Reply};
 use crate::logs::Logs;
 use crate::model::Model;
-
-/// A violated property.
-#[derive(Debug, Clone, thiserror::Error)]
-#[error("{property}: {description}")]
-pub struct Violation {
-    pub property: &'static str,
-    /// The observation that violates it.
-    pub description: String,
-    /// The time of that, if it was checked later.
-    pub(crate) at_us: Option<u64>,
-}
-
-impl Violation {
-    pub(crate) fn new(property: &'static str, description: impl Into<String>) -> Violation {
-        Violation { property, description: description.into(), at_us: None }
-    }
-}
-
-/// The result of a check.
-pub(crate) type Checked<T = ()> = Result<T, Violation>;
+use crate::violation::{Checked, Violation};
 
 /// Something that a client or a member has done. Calls and watches have numbers.
 pub(crate) enum Observation {

@@ -4,7 +4,7 @@
 //! A client holds the lock from the response that grants it until it begins to release it, or until
 //! the TTL of its lease has passed by its own clock.
 
-use super::{Checked, Violation};
+use crate::violation::{Checked, Violation};
 
 #[derive(Debug, Default)]
 pub(crate) struct MutualExclusion {

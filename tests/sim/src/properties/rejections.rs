@@ -9,9 +9,9 @@ use api::Code;
 use api::etcdserverpb::request_op::Request as Op;
 use bytes::Bytes;
 
-use super::{Checked, Violation};
 use crate::calls::{Reply, Request};
 use crate::model::Step;
+use crate::violation::{Checked, Violation};
 
 #[derive(Debug, Default)]
 pub(super) struct Rejections {

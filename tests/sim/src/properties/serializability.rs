@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::Error;
 use api::etcdserverpb::request_op::Request as Op;
 
-use super::{Checked, Violation};
 use crate::calls::{AuthChange, Call, Reply, Request, Response, is_transient};
 use crate::model::{Caller, Model, State};
+use crate::violation::{Checked, Violation};
 
 /// A call without a reply yet.
 #[derive(Debug, Clone)]

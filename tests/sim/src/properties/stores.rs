@@ -17,9 +17,9 @@ use prost::Message as _;
 use simkernel::MachineId;
 use testplatform::MemDisk;
 
-use super::{Checked, Violation};
 use crate::cluster::DATABASE;
 use crate::model::Model;
+use crate::violation::{Checked, Violation};
 
 /// The keys and values of a bucket.
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;

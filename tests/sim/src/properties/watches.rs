@@ -9,9 +9,9 @@ use api::etcdserverpb::watch_create_request::FilterType;
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
 
-use super::{Checked, Violation};
 use crate::calls::contains;
 use crate::model::Model;
+use crate::violation::{Checked, Violation};
 
 /// The events that one watch of a client has received.
 #[derive(Debug)]

@@ -5,8 +5,8 @@ use platform::Rng;
 use super::{Context, Workload};
 use crate::SECOND_US;
 use crate::calls::{Reply, Request};
-use crate::properties::Checked;
 use crate::settings::pick;
+use crate::violation::Checked;
 
 /// Longest time between two bursts.
 const PAUSE_US: u64 = 10 * SECOND_US;

@@ -12,8 +12,8 @@ use platform::Rng;
 use super::requests::{self, KEYS_BEGIN, KEYS_END, any_key, key};
 use super::{Context, Workload};
 use crate::calls::{Reply, Request, Response};
-use crate::properties::Checked;
 use crate::settings::pick;
+use crate::violation::Checked;
 
 #[derive(Default)]
 pub(super) struct Keys {

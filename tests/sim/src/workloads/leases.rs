@@ -6,7 +6,8 @@ use platform::Rng;
 use super::{Context, Workload, requests};
 use crate::SECOND_US;
 use crate::calls::{Reply, Request, Response};
-use crate::properties::{Checked, trusted_us};
+use crate::properties::trusted_us;
+use crate::violation::Checked;
 
 #[derive(Default)]
 pub(super) struct Leases {

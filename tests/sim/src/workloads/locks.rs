@@ -21,7 +21,7 @@ use super::leases::Session;
 use super::{Context, Workload, requests};
 use crate::SECOND_US;
 use crate::calls::{LOCK, Reply, Request, Response};
-use crate::properties::Checked;
+use crate::violation::Checked;
 
 /// The range of the keys of the lock, and of the data that it protects.
 pub(super) const BEGIN: Bytes = Bytes::from_static(b"lock");

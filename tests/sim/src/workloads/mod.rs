@@ -22,9 +22,10 @@ pub(crate) use self::requests::{delete, put, range};
 pub(crate) use self::watches::Watcher;
 use crate::CLIENTS_TO_US;
 use crate::calls::{Call, Login, ROOT, Reply, Request, Response};
-use crate::properties::{Checked, Observation, Properties};
+use crate::properties::{Observation, Properties};
 use crate::report::Counters;
 use crate::settings::Settings;
+use crate::violation::Checked;
 
 /// The user of the clients that do not administer the cluster, and its role.
 const APPLICATION: &str = "application";

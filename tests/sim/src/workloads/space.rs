@@ -10,7 +10,7 @@ use raftpb::MemberId;
 
 use super::{Context, Workload, requests};
 use crate::calls::{REQUEST_BYTES_MAX, Reply, Request, Response};
-use crate::properties::Checked;
+use crate::violation::Checked;
 use crate::{FAULTS_TO_US, MILLISECOND_US};
 
 /// Longest time between two lists of the alarms, and the wait for a compaction.

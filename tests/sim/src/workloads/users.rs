@@ -12,8 +12,8 @@ use platform::Rng;
 use super::requests::{KEYS_BEGIN, KEYS_END, key};
 use super::{APPLICATION, Context, Workload, locks};
 use crate::calls::{AuthChange, ROOT, Reply, Request};
-use crate::properties::Checked;
 use crate::settings::pick;
+use crate::violation::Checked;
 use crate::{FAULTS_TO_US, SECOND_US};
 
 /// Longest time between two changes.

@@ -10,8 +10,9 @@ use platform::Rng;
 
 use super::Context;
 use super::requests::{KEYS_BEGIN, KEYS_END, any_key};
-use crate::properties::{Checked, Observation, Violation, revision_of};
+use crate::properties::{Observation, revision_of};
 use crate::settings::pick;
+use crate::violation::{Checked, Violation};
 
 const WATCHES: usize = 2;
 

@@ -5,7 +5,8 @@ use platform::Rng as _;
 
 use super::{Call, Outcome, Stop, nanoseconds};
 use crate::MILLISECOND;
-use crate::descriptions::{DescriptionId, Epoll, Interest, Object};
+use crate::descriptions::{Epoll, Interest, Object};
+use crate::ids::DescriptionId;
 use crate::kernel::{Event, Kernel};
 
 /// The size of an `epoll_event`, which is packed.

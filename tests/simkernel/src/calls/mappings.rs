@@ -11,18 +11,11 @@ use platform::Rng as _;
 use super::{Call, Outcome, Stop};
 use crate::PAGE_BYTES;
 use crate::descriptions::{Object, OpenFile};
+use crate::ids::MachineId;
 use crate::kernel::Kernel;
-use crate::machine::MachineId;
+use crate::process::Mapping;
 
 const WRITABLE: i32 = libc::PROT_READ | libc::PROT_WRITE;
-
-/// A mapping of a simulated file, from its start.
-pub(crate) struct Mapping {
-    address: u64,
-    len: u64,
-    /// It stays open.
-    file: OpenFile,
-}
 
 impl Kernel {
     /// Flips these bits of a byte of a file, on the disk and in memory.

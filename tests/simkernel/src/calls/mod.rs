@@ -1,5 +1,6 @@
 //! The system calls. Those that are not in [`Kernel::dispatch`] are not simulated.
 
+mod descriptors;
 mod disk;
 mod events;
 mod files;
@@ -26,13 +27,11 @@ use libc::{
 };
 use platform::Rng as _;
 
-pub(crate) use self::mappings::Mapping;
 use crate::descriptions::{Epoll, Object};
+use crate::ids::{MachineId, ThreadId};
 use crate::kernel::Kernel;
-use crate::machine::MachineId;
 use crate::memory::Memory;
-use crate::process::End;
-use crate::scheduler::{Progress, ThreadId};
+use crate::process::{End, Progress};
 use crate::{MICROSECOND, SECOND};
 
 /// The ID of every process.

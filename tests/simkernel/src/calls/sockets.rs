@@ -4,8 +4,8 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use super::{Call, Outcome, Stop};
 use crate::descriptions::Object;
+use crate::ids::MachineId;
 use crate::kernel::Kernel;
-use crate::machine::MachineId;
 use crate::memory::Memory;
 use crate::network::{Owner, SocketId};
 use crate::{MILLISECOND, SECOND};

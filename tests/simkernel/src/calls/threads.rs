@@ -2,10 +2,9 @@
 
 use super::{Call, Outcome, PROCESS_ID, Stop, nanoseconds};
 use crate::SECOND;
+use crate::ids::{MachineId, ThreadId};
 use crate::kernel::Kernel;
 use crate::loader::STACK_BYTES;
-use crate::machine::MachineId;
-use crate::scheduler::ThreadId;
 
 const ARCH_SET_FS: u64 = 0x1002;
 
