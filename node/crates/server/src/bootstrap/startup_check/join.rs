@@ -56,7 +56,9 @@ pub(super) fn decide_join(
     let mut joined = None;
     for &(url, _, members) in &responses {
         match adopt(config, &membership, url, cluster, members, &own_urls) {
-            Err(error @ Error::Bootstrapped(_)) => return Err(error),
+            Err(error @ Error::Bootstrapped(_)) if !knows_only_flags(url, members, &own_urls) => {
+                return Err(error);
+            }
             Err(error) => {
                 first_error.get_or_insert(error);
             }
@@ -64,6 +66,15 @@ pub(super) fn decide_join(
         }
     }
     joined.ok_or_else(|| first_error.expect("there was a response, and none matched"))
+}
+
+/// Whether the peer at `url` has not caught up with its cluster, and so may have the name of this
+/// member only from its own `--initial-cluster`. Client URLs come only from the log.
+fn knows_only_flags(url: &str, members: &[MemberInfo], own_urls: &[String]) -> bool {
+    let is_unpublished = |member: &&MemberInfo| member.client_urls.is_empty();
+    let mut unpublished = members.iter().filter(is_unpublished).map(|member| &member.peer_urls);
+    unpublished.clone().any(|urls| urls.iter().any(|other| other == url))
+        && unpublished.any(|urls| same_urls(urls, own_urls).unwrap_or(false))
 }
 
 /// Returns the membership of the joining member according to the response of one peer.
@@ -233,6 +244,35 @@ fn right_initial_cluster(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_peer_that_is_joining_too_does_not_prove_an_earlier_start() {
+        let url = |id: u64| format!("http://10.0.0.{id}:2380");
+        let member = |id, name: &str, is_published: bool| MemberInfo {
+            id: MemberId(id),
+            name: name.to_owned(),
+            peer_urls: vec![url(id)],
+            client_urls: Vec::from_iter(is_published.then(|| url(id))),
+            ..MemberInfo::default()
+        };
+        let report = |id, members: &[MemberInfo]| ClusterReport {
+            name: format!("n{id}"),
+            url: url(id),
+            result: Ok((ClusterId(7), members.to_vec())),
+        };
+        let flags = [member(1, "n1", false), member(2, "n2", false), member(3, "n3", false)];
+        let config = config::Cluster { name: "n2".into(), ..config::Cluster::default() };
+        let join = |reports: &[ClusterReport]| {
+            decide_join(&config, Membership::of_remote(0, flags.to_vec()), reports).map(drop)
+        };
+        let running = [member(1, "n1", true), member(2, "", false), member(3, "", false)];
+        assert!(join(&[report(1, &running), report(3, &flags)]).is_ok());
+        assert!(matches!(join(&[report(3, &flags)]), Err(Error::Bootstrapped(_))));
+        // n1 is behind, and n3 has the entry with which this member has published itself.
+        let later = [member(1, "n1", true), member(2, "n2", true), member(3, "n3", false)];
+        let refused = join(&[report(1, &running), report(3, &later)]);
+        assert!(matches!(refused, Err(Error::Bootstrapped(_))));
+    }
 
     /// Tests both ends of the range, and the only compatible version during a downgrade.
     #[test]
