@@ -35,7 +35,7 @@
 use backend::{Bucket, Writer};
 use bytes::Bytes;
 use failpoint::failpoint;
-use marks::{Limit, mark};
+use marks::Limit;
 
 use crate::compaction_queue::{Scheduled, Stage};
 use crate::hash::KeyValueHash;
@@ -110,8 +110,6 @@ impl Mvcc {
         // the member.
         if queue.epoch() == epoch {
             queue.put_back(stage?);
-        } else {
-            mark!("snapshot is installed during the hash of a compaction");
         }
         Ok(queue.needs_hashing())
     }
