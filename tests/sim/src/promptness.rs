@@ -1,5 +1,5 @@
-//! Promptness: while all members are healthy and nothing happens to them, each call is answered without a delay.
-//! This finds a lost wake-up, which the next call would otherwise hide.
+//! Promptness: while all members are healthy and nothing happens to them, each call is answered
+//! without a delay. This finds a lost wake-up, which the next call would otherwise hide.
 
 use api::etcdserverpb::request_op::Request as Op;
 use simkernel::MachineId;

@@ -34,7 +34,7 @@ impl Kernel {
 
     /// Lets a thread continue soon.
     pub(crate) fn wake(&mut self, thread: ThreadId) {
-        let delay = self.step_ns() * 4;
+        let delay = self.step_ns() + self.rng.below(4 * self.pace.call_ns);
         self.wake_at(thread, self.now + delay);
     }
 

@@ -48,7 +48,8 @@ async fn read_stream(
     checks: &mut u64,
 ) -> Result<(), Error> {
     let world = &channel.world;
-    let window_bytes = world.pick(&[1 << 10, 64 << 10]);
+    let is_narrow = world.has_faults() && world.one_in(2);
+    let window_bytes = if is_narrow { 1 << 10 } else { 64 << 10 };
     let opened = world.within(PING_TIMEOUT_US, Connection::open(world, machine, window_bytes));
     let (connection, mut pings) = opened.await.ok_or(Error::Timeout)??;
     let token = world.root.borrow().as_ref().map(|login| login.token.clone());
@@ -75,8 +76,9 @@ async fn read_stream(
             answer.ok_or(Error::Timeout)?.map_err(|_| Error::Stopped)?;
         }
         if !world.has_faults() {
-            // A member that does not know of its removal keeps its streams.
-            if world.properties.borrow().logs.membership().removed.contains(&machine) {
+            // A member that does not know of its removal keeps its streams. Through a narrow window,
+            // large events take longer than the healing.
+            if is_narrow || world.properties.borrow().logs.membership().removed.contains(&machine) {
                 return Ok(());
             }
         } else if world.one_in(40) {

@@ -44,7 +44,8 @@ const MOMENTS: &[&str] = &[
 ];
 
 /// Parts of the log lines of steps that are too rare and too short for that.
-const STEPS: &[&str] = &["ing database snapshot", "applying snapshot", "starting automatic defrag"];
+const STEPS: &[&str] =
+    &["ing database snapshot", "applying snapshot", "starting automatic defrag", "starting defrag"];
 
 #[derive(Debug, Clone, Copy)]
 enum Fault {
