@@ -234,6 +234,7 @@ pub(super) fn requests(given: &Given) -> Result<Requests> {
         )
         .max(Duration::from_millis(100)),
         warning_apply_duration: given.duration("warning-apply-duration"),
+        auto_withdraw: given.bool("auto-withdraw"),
     })
 }
 

@@ -202,6 +202,12 @@ errors! {
     /// Declared as ResourceExhausted, sent as Unknown.
     TooManyRequests, Unknown, "etcdserver: too many requests";
     Unhealthy, Unavailable, "etcdserver: unhealthy cluster";
+    /// Only Quorate. A write that fails with it may have been executed.
+    Withdrawn, Unavailable,
+        "quorate: this member is out of service; use another endpoint, and run `quorate explain` for the cause";
+    /// Only Quorate, and only before a handler runs. The text is grpc-go's, for a call that it has not
+    /// sent; after it, etcd's Go client repeats even a write.
+    NotExecuted, Unavailable, "there is no connection available";
     NotSupportedForLearner, FailedPrecondition, "etcdserver: rpc not supported for learner";
     BadLeaderTransferee, FailedPrecondition, "etcdserver: bad leader transferee";
     /// The client canceled a proposal.

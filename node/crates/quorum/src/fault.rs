@@ -24,7 +24,7 @@ pub const TEST_DISKS_METADATA: &str = "quorate-test-disks";
 /// Why a member that answers does not count as healthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Fault {
-    /// It reports that it cannot write its log or its database, or cannot apply entries.
+    /// It reports a fault of its own: a disk that hangs, is full or slow, or that it makes no progress.
     Disk,
     /// Its log has stalled, see [`LOG_STALL_MIN`].
     Log,
@@ -44,11 +44,11 @@ impl Fault {
     }
 }
 
-/// Returns whether an error of `Status` is about the member itself. Alarms and the lack of a leader
-/// are about the cluster, and etcd reports nothing else. An unknown error counts against the member.
+/// Returns whether an error of `Status` is about the member itself. Alarms, the lack of a leader and
+/// the lack of commits are about the cluster. An unknown error counts against the member.
 pub fn is_own_error(error: &str) -> bool {
     let is_alarm = error.starts_with("memberID:") || error.starts_with("alarm:");
-    !is_alarm && error != "etcdserver: no leader"
+    !is_alarm && error != "etcdserver: no leader" && !error.starts_with("NothingCommits:")
 }
 
 impl Display for Fault {

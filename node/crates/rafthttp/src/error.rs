@@ -82,6 +82,18 @@ pub enum Error {
     Codec { url: String, error: crate::codec::Error },
 }
 
+impl Error {
+    /// Whether nothing shows that the peer's machine was reached. One that refuses the connection
+    /// was reached, and the member there is down.
+    pub fn is_silence(&self) -> bool {
+        match self {
+            Error::Timeout { .. } => true,
+            Error::Unreachable { reason, .. } => !reason.contains("Connection refused"),
+            _ => false,
+        }
+    }
+}
+
 fn millis(time: Duration) -> String {
     format!("{} ms", time.as_millis())
 }

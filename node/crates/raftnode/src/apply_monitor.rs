@@ -4,7 +4,7 @@
 //! (a full disk, an fsync that hangs, a stopped thread) still commits entries and sends heartbeats.
 //! The followers therefore start no election, while every request that needs the leader's state
 //! times out. etcd's process stops in most of these cases. Quorate transfers the leadership and
-//! catches up later.
+//! catches up later. So does a leader whose disk alone is slow.
 //!
 //! ```text
 //!   leader cannot apply ─▶ transfer to each connected voter, the longest log first
@@ -31,8 +31,8 @@ const LEADER_STALLED_TIMEOUTS: u64 = 5;
 /// the leadership from one to the next.
 const FOLLOWER_STALLED_TIMEOUTS: u64 = 1;
 
-/// Election timeouts for which a database must be writable again before the member accepts the
-/// leadership. Otherwise a disk that is nearly full would move the leadership again and again.
+/// Election timeouts for which a member must be fit again before it accepts the leadership.
+/// Otherwise a disk that is nearly full, or often slow, would move the leadership again and again.
 const RECOVERY_TIMEOUTS: u64 = 5;
 
 /// Election timeouts by which a member that cannot apply entries delays its campaign.
@@ -67,9 +67,9 @@ pub(crate) enum Decision {
 #[derive(Debug)]
 pub(crate) struct ApplyMonitor {
     election_ticks: u64,
-    /// Whether the last commit of the database succeeded.
-    writable: bool,
-    /// Ticks until a database that is writable again counts as recovered.
+    /// See [`crate::Inputs::is_fit_to_lead`].
+    is_fit: bool,
+    /// Ticks until a member that is fit again counts as recovered.
     recovery_ticks: u64,
     /// The applied index at the last tick.
     applied: u64,
@@ -92,7 +92,7 @@ impl ApplyMonitor {
     pub(crate) fn new(election_ticks: u32, applied: u64) -> ApplyMonitor {
         ApplyMonitor {
             election_ticks: u64::from(election_ticks),
-            writable: true,
+            is_fit: true,
             recovery_ticks: 0,
             applied,
             idle_ticks: 0,
@@ -104,10 +104,10 @@ impl ApplyMonitor {
         }
     }
 
-    /// Sets whether the database can be written, as reported by its committer.
-    pub(crate) fn set_writable(&mut self, writable: bool) {
-        self.writable = writable;
-        if !writable {
+    /// Sets [`crate::Inputs::is_fit_to_lead`].
+    pub(crate) fn set_fit(&mut self, is_fit: bool) {
+        self.is_fit = is_fit;
+        if !is_fit {
             self.recovery_ticks = RECOVERY_TIMEOUTS * self.election_ticks;
         }
     }
@@ -120,7 +120,7 @@ impl ApplyMonitor {
             self.idle_ticks = 0;
         }
         self.applied = applied;
-        if self.writable {
+        if self.is_fit {
             self.recovery_ticks = self.recovery_ticks.saturating_sub(1);
         }
         self.retry_ticks = self.retry_ticks.saturating_sub(1);
@@ -139,7 +139,7 @@ impl ApplyMonitor {
 
     /// Whether this member should accept the leadership.
     pub(crate) fn can_lead(&self) -> bool {
-        self.writable
+        self.is_fit
             && self.recovery_ticks == 0
             && self.idle_ticks < FOLLOWER_STALLED_TIMEOUTS * self.election_ticks
     }
@@ -163,7 +163,7 @@ impl ApplyMonitor {
     /// Returns the action for this tick. `voters` are the other voters. Must not be called during a
     /// transfer.
     pub(crate) fn decide(&mut self, voters: &[Voter]) -> Decision {
-        if self.writable && !self.is_stalled() || self.retry_ticks > 0 {
+        if self.is_fit && !self.is_stalled() || self.retry_ticks > 0 {
             return Decision::Stay;
         }
         let is_connected = |voter: &&Voter| {
@@ -258,7 +258,7 @@ mod tests {
     #[test]
     fn a_leader_with_a_full_disk_transfers_its_leadership_at_once_or_continues_to_serve() {
         let mut monitor = monitor();
-        monitor.set_writable(false);
+        monitor.set_fit(false);
         assert_eq!(monitor.decide(&two()), Decision::Transfer(3));
         assert_eq!(monitor.decide(&two()), Decision::Transfer(2));
         // It still applies entries, which is better than no leader.
@@ -285,8 +285,8 @@ mod tests {
         assert!(!monitor.can_lead());
         monitor.tick(9, 6);
         assert!(monitor.can_lead());
-        monitor.set_writable(false);
-        monitor.set_writable(true);
+        monitor.set_fit(false);
+        monitor.set_fit(true);
         assert!(!monitor.can_lead(), "the disk has space only since this tick");
         ticks(&mut monitor, RECOVERY_TIMEOUTS * TIMEOUT, 6, 6);
         assert!(monitor.can_lead());
@@ -296,7 +296,7 @@ mod tests {
     fn a_member_that_cannot_apply_campaigns_after_the_others() {
         let mut monitor = monitor();
         assert!(!monitor.delays_campaign(true));
-        monitor.set_writable(false);
+        monitor.set_fit(false);
         for _ in 0..2 {
             assert!(monitor.delays_campaign(true));
             assert!(!monitor.delays_campaign(false), "there is a leader");

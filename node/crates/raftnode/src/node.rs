@@ -179,8 +179,8 @@ impl RaftNode {
             self.on_persisted(number, effects);
         }
         self.on_applier(inputs, effects);
-        if let Some(writable) = inputs.database_writable {
-            self.apply_monitor.set_writable(writable);
+        if let Some(is_fit) = inputs.is_fit_to_lead {
+            self.apply_monitor.set_fit(is_fit);
         }
         for fetched in inputs.fetched.drain(..) {
             self.on_fetched(fetched);
@@ -744,7 +744,7 @@ impl RaftNode {
                 mark!("leader that cannot apply transfers its leadership");
                 tracing::warn!(
                     to = %MemberId(to), committed, applied = self.delivery.applied(),
-                    "this leader cannot apply entries or write its database: transferring leadership"
+                    "this leader cannot apply entries or write its database, or is slower than its peers: transferring leadership"
                 );
                 self.raw.transfer_leader(to);
             }

@@ -134,9 +134,9 @@ pub struct Inputs {
     pub conf_results: Vec<ConfResult>,
     /// The applied index. The conf results up to this index must be in the same or an earlier turn.
     pub applied: Option<u64>,
-    /// Whether the database can be written. The committer reports false from the first commit that
-    /// finds a full disk or does not return.
-    pub database_writable: Option<bool>,
+    /// False while another voter would be a better leader: a commit of the database finds a full disk
+    /// or does not return, or this member alone is slow.
+    pub is_fit_to_lead: Option<bool>,
     /// The snapshot of [`Effects::install`] with this index has replaced the database.
     pub snapshot_installed: Option<u64>,
     /// Results of [`Effects::fetches`].
@@ -182,7 +182,7 @@ impl Inputs {
         self.persisted = None;
         self.conf_results.clear();
         self.applied = None;
-        self.database_writable = None;
+        self.is_fit_to_lead = None;
         self.snapshot_installed = None;
         self.fetched.clear();
         self.snapshots_ready.clear();

@@ -12,6 +12,7 @@ use server::member::access::Credentials;
 use crate::context::{CallInfo, Context};
 use crate::rules::{Basis, Needs};
 use crate::status::Status;
+use crate::withdrawal;
 
 /// How long a call for diagnosis waits for the data of a joining member. etcd's clients rely on
 /// the revision of a status. A longer wait would hide a member that receives a large database, or
@@ -29,7 +30,11 @@ pub(crate) async fn wait_for_start(
 ) -> Result<(), api::Error> {
     let published = context.member.wait_published();
     if call.require_leader || !is_diagnosis {
-        return published.await;
+        return tokio::select! {
+            biased;
+            result = published => result,
+            error = withdrawal::during_start(context) => Err(error),
+        };
     }
     if has_no_data(context) {
         // After the time limit, the answer has the current state.

@@ -43,7 +43,7 @@ use crate::rules::Rules;
 use crate::status::Status;
 use crate::stream::{Outgoing, Responses};
 use crate::unread::Recipient;
-use crate::{methods, spans};
+use crate::{methods, spans, withdrawal};
 
 /// Answers a gRPC request within its `grpc-timeout`, and counts it. The connection's task polls the
 /// future, also at the deadline. `activity` marks the connection as used.
@@ -142,7 +142,7 @@ pub(crate) async fn answer(
             if let Some(call) = &mut call {
                 call.end(result.as_ref().err().map_or(Code::OK, |status| status.code));
             }
-            announce_stop(context, &to);
+            send_away(context, &to, result.as_ref().err());
             to.headers(&response::trailers(&result), true);
         }
         Err(status) => {
@@ -151,16 +151,19 @@ pub(crate) async fn answer(
                 observer.end(status.code, None);
             }
             let only = response::trailers_only(http::StatusCode::OK, &status, subtype);
-            announce_stop(context, &to);
+            send_away(context, &to, Some(&status));
             to.headers(&only, true);
         }
     }
 }
 
-/// Sends GOAWAY if the member stops. A handler can notice the stop before its connection does, and
-/// a client whose call ends without GOAWAY repeats it on the same connection.
-fn announce_stop(context: &Context, to: &Outbound) {
-    if context.member.lifecycle.is_stopping() {
+/// Sends GOAWAY if the member stops or has withdrawn. A handler can notice the stop before its
+/// connection does, and a client whose call ends without GOAWAY repeats it on the same connection.
+fn send_away(context: &Context, to: &Outbound, error: Option<&Status>) {
+    let is_rejected = error.is_some_and(withdrawal::is_rejection);
+    if context.member.lifecycle.is_stopping()
+        || is_rejected && to.connection_age() >= withdrawal::CONNECTION_AGE_MAX
+    {
         to.shut_down_connection();
     }
 }

@@ -19,6 +19,7 @@ use crate::memory::{Held, Memory};
 use crate::rules::Rules;
 use crate::status::Status;
 use crate::stream::{Encode, Requests, Responses};
+use crate::withdrawal;
 
 /// One call in its protocol: the source of decoded requests, and the encoder of responses.
 pub(crate) trait Front {
@@ -207,7 +208,14 @@ async fn admit_and_permit<Q>(
     request: &Q,
 ) -> Result<(), api::Error> {
     if !rules.always_admitted {
-        admission::admit(context, call, (rules.served_by_learner)(request))?;
+        let admitted = admission::admit(context, call, (rules.served_by_learner)(request));
+        if context.member.health.service().is_withdrawn() {
+            // Boxed, so that the tasks of other calls stay small.
+            Box::pin(withdrawal::admit(context, (rules.while_withdrawn)(request), admitted))
+                .await?;
+        } else {
+            admitted?;
+        }
     }
     admission::permit_user_or_root(context, &call.credentials, (rules.needs)(request)).await
 }

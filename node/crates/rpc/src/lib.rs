@@ -21,7 +21,8 @@
 //! - `shared`: the list of all parts above that a member has once.
 //! - `context`, `stream`: what a handler works with: the member, the metadata of its call, and
 //!   streams of messages.
-//! - `rules`, `admission`: what a method can require, and the checks before a handler runs.
+//! - `withdrawal`, `rules`, `admission`: how a sick member sends its clients away, what a method can
+//!   require, and the checks before a handler runs.
 //! - `handlers`: the services KV, Watch, Lease, Cluster, Maintenance, Auth, Lock, Election,
 //!   Health and Usage.
 //! - `invoke`: the steps of a call in any protocol: admit, permit, call.
@@ -88,6 +89,7 @@ mod spans;
 mod status;
 mod stream;
 mod unread;
+mod withdrawal;
 
 pub use config::{Config, ProcessLimits, Serves, ShownSettings};
 pub use context::Context;

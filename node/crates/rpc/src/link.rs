@@ -312,6 +312,11 @@ impl Outbound {
         self.link.shut_down();
     }
 
+    /// For how long the connection of this stream has been open.
+    pub(crate) fn connection_age(&self) -> std::time::Duration {
+        self.link.began.elapsed()
+    }
+
     /// Sends a part of the body. Only for the connection's task.
     pub(crate) fn data(&self, data: Bytes, end: bool) {
         if let Some(mut state) = self.link.lock() {

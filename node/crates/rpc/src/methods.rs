@@ -30,6 +30,7 @@ use crate::rules::Needs::{self, CheckedByHandler, Nothing, Root, User};
 use crate::rules::Rules;
 use crate::spans;
 use crate::status::Status;
+use crate::withdrawal::WhileWithdrawn::{Explained, NotExecuted, Served};
 
 /// A membership change checks the permission again when it has found the leader. Without a quorum
 /// it can therefore still be refused at once, with the reason.
@@ -93,28 +94,36 @@ methods! {
         "etcdserverpb.KV" {
             "Range" at "/v3/kv/range": unary(pb::RangeRequest) => kv::range,
                 needs: |_| CheckedByHandler, served_by_learner: |range| range.serializable,
-                span: spans::range;
+                span: spans::range,
+                while_withdrawn: |range| if range.serializable { Served } else { Explained };
             "Put" at "/v3/kv/put": unary(pb::PutRequest) => kv::put,
                 needs: |_| CheckedByHandler, is_write: |_| true, span: spans::put;
             "Txn" at "/v3/kv/txn": unary(pb::TxnRequest) => kv::txn,
                 needs: |_| CheckedByHandler, is_write: |txn| !apply::is_read_only(txn),
                 check_encoded: kv::check_encoded_txn, explain_undecodable: kv::explain_invalid_txn,
-                span: spans::txn;
+                span: spans::txn,
+                while_withdrawn: |txn| {
+                    let is_local = apply::is_read_only(txn) && apply::is_serializable(txn);
+                    if is_local { Served } else { NotExecuted }
+                };
             "DeleteRange" at "/v3/kv/deleterange":
                 unary(pb::DeleteRangeRequest) => kv::delete_range,
                 needs: |_| CheckedByHandler, is_write: |_| true, span: spans::delete_range;
             "Compact" at "/v3/kv/compaction": unary(pb::CompactionRequest) => kv::compact,
                 needs: |_| Root(Current), span: spans::compact;
             "RangeStream": server_stream(pb::RangeRequest) => kv::range_stream,
-                needs: |_| CheckedByHandler, span: spans::range_stream;
+                needs: |_| CheckedByHandler, span: spans::range_stream,
+                while_withdrawn: |range| if range.serializable { Served } else { Explained };
         }
         "etcdserverpb.Watch" {
             "Watch" at "/v3/watch": bidi_stream(()) => watch::watch,
-                needs: |_| CheckedByHandler;
+                needs: |_| CheckedByHandler,
+                while_withdrawn: |_| Explained;
         }
         "etcdserverpb.Lease" {
             "LeaseKeepAlive" at "/v3/lease/keepalive": bidi_stream(()) => lease::keep_alive,
-                needs: |_| CheckedByHandler;
+                needs: |_| CheckedByHandler,
+                while_withdrawn: |_| Served;
             "LeaseGrant" at "/v3/lease/grant": unary(pb::LeaseGrantRequest) => lease::grant,
                 needs: |_| User(CaughtUp), span: spans::lease_grant;
             "LeaseRevoke" at "/v3/lease/revoke" | "/v3/kv/lease/revoke":
@@ -125,7 +134,8 @@ methods! {
                 needs: |_| User(Current);
             "LeaseLeases" at "/v3/lease/leases" | "/v3/kv/lease/leases":
                 unary(pb::LeaseLeasesRequest) => lease::leases,
-                needs: |_| User(Own);
+                needs: |_| User(Own),
+                while_withdrawn: |_| Served;
         }
     }
     rare {
@@ -147,7 +157,8 @@ methods! {
                 needs: |_| CheckedByHandler;
             "Observe" at "/v3/election/observe":
                 lasting_server_stream(v3electionpb::LeaderRequest) => election::observe,
-                needs: |_| CheckedByHandler;
+                needs: |_| CheckedByHandler,
+                while_withdrawn: |_| Explained;
             "Resign" at "/v3/election/resign":
                 unary(v3electionpb::ResignRequest) => election::resign,
                 needs: |_| CheckedByHandler;
@@ -156,20 +167,25 @@ methods! {
             "MemberAdd" at "/v3/cluster/member/add":
                 unary_with_options(pb::MemberAddRequest) => cluster::add,
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
-                check_encoded: cluster::check_encoded_urls;
+                check_encoded: cluster::check_encoded_urls,
+                while_withdrawn: |_| Served;
             "MemberRemove" at "/v3/cluster/member/remove":
                 unary_with_options(pb::MemberRemoveRequest) => cluster::remove,
-                needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true;
+                needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
+                while_withdrawn: |_| Served;
             "MemberUpdate" at "/v3/cluster/member/update":
                 unary_with_options(pb::MemberUpdateRequest) => cluster::update,
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
-                check_encoded: cluster::check_encoded_urls;
+                check_encoded: cluster::check_encoded_urls,
+                while_withdrawn: |_| Served;
             "MemberList" [diagnosis] at "/v3/cluster/member/list":
                 unary_with_digest(pb::MemberListRequest) => cluster::list,
-                needs: |list| User(if list.linearizable { Current } else { Own });
+                needs: |list| User(if list.linearizable { Current } else { Own }),
+                while_withdrawn: |list| if list.linearizable { Explained } else { Served };
             "MemberPromote" at "/v3/cluster/member/promote":
                 unary_with_options(pb::MemberPromoteRequest) => cluster::promote,
-                needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true;
+                needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
+                while_withdrawn: |_| Served;
         }
         "etcdserverpb.Maintenance" {
             "Alarm" at "/v3/maintenance/alarm": unary(pb::AlarmRequest) => maintenance::alarm,
@@ -180,21 +196,27 @@ methods! {
                 is_write: |alarm| alarm.action() != AlarmAction::Get;
             "Status" [diagnosis] at "/v3/maintenance/status":
                 unary_with_options(pb::StatusRequest) => maintenance::status,
-                needs: |_| User(Own), served_by_learner: |_| true;
+                needs: |_| User(Own), served_by_learner: |_| true,
+                while_withdrawn: |_| Served;
             "Defragment" at "/v3/maintenance/defragment":
                 unary(pb::DefragmentRequest) => maintenance::defragment,
-                needs: |_| Root(Own);
+                needs: |_| Root(Own),
+                while_withdrawn: |_| Served;
             "Hash" at "/v3/maintenance/hash": unary(pb::HashRequest) => maintenance::hash,
-                needs: |_| Root(Own);
+                needs: |_| Root(Own),
+                while_withdrawn: |_| Served;
             "HashKV" at "/v3/maintenance/hashkv": unary(pb::HashKvRequest) => maintenance::hash_kv,
-                needs: |_| Root(Own), served_by_learner: |_| true;
+                needs: |_| Root(Own), served_by_learner: |_| true,
+                while_withdrawn: |_| Served;
             "Snapshot" at "/v3/maintenance/snapshot":
                 server_stream(pb::SnapshotRequest) => maintenance::snapshot,
-                needs: |_| maintenance::SNAPSHOT_NEEDS, served_by_learner: |_| true;
+                needs: |_| maintenance::SNAPSHOT_NEEDS, served_by_learner: |_| true,
+                while_withdrawn: |_| Served;
             // Only the leader transfers its leadership, and one that was replaced has none to transfer.
             "MoveLeader" at "/v3/maintenance/transfer-leadership":
                 unary(pb::MoveLeaderRequest) => maintenance::move_leader,
-                needs: |_| Root(Own);
+                needs: |_| Root(Own),
+                while_withdrawn: |_| Served;
             "Downgrade" at "/v3/maintenance/downgrade":
                 unary(pb::DowngradeRequest) => maintenance::downgrade,
                 needs: |_| Root(Current);
@@ -253,13 +275,20 @@ methods! {
         }
         "quorate.Usage" {
             "Usage": unary(::usage::Request) => usage::report,
-                needs: |_| Root(Own), served_by_learner: |_| true;
+                needs: |_| Root(Own), served_by_learner: |_| true,
+                while_withdrawn: |_| Served;
+        }
+        "quorate.Health" {
+            "Report" [diagnosis]: unary(health::Request) => maintenance::health_report,
+                needs: |_| User(Own), served_by_learner: |_| true, while_withdrawn: |_| Served;
         }
         "grpc.health.v1.Health" {
             "Check": unary(HealthCheckRequest) => maintenance::health_check,
-                needs: |_| Nothing;
+                needs: |_| Nothing,
+                while_withdrawn: |_| Served;
             "List": unary(HealthListRequest) => maintenance::health_list,
-                needs: |_| Nothing;
+                needs: |_| Nothing,
+                while_withdrawn: |_| Served;
             "Watch": server_stream(HealthCheckRequest) => maintenance::health_watch,
                 needs: |_| Nothing, always_admitted: true;
         }

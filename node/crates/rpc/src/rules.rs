@@ -7,6 +7,7 @@ use crate::config::Config;
 use crate::limits::LimitCounts;
 use crate::spans::Child;
 use crate::status::Status;
+use crate::withdrawal::WhileWithdrawn;
 
 /// The rules of a method whose request is a `Q`.
 pub(crate) struct Rules<Q> {
@@ -16,6 +17,8 @@ pub(crate) struct Rules<Q> {
     pub served_by_learner: fn(&Q) -> bool,
     /// Whether the call runs on every member, also with `hasleader` and no leader. Default: no.
     pub always_admitted: bool,
+    /// What a request does while the member has withdrawn. Default: it is not executed.
+    pub while_withdrawn: fn(&Q) -> WhileWithdrawn,
     /// Whether a unary call with `hasleader` waits for an election, as lasting streams do. Go clients
     /// log in before they open a stream, and give it up if that fails. Default: no.
     pub waits_for_election: bool,
@@ -37,6 +40,7 @@ impl<Q> Rules<Q> {
             needs,
             served_by_learner: |_| false,
             always_admitted: false,
+            while_withdrawn: |_| WhileWithdrawn::NotExecuted,
             waits_for_election: false,
             is_write: |_| false,
             check_encoded: |_, _, _| Ok(()),

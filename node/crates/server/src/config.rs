@@ -144,6 +144,8 @@ pub struct Requests {
     pub watch_progress_notify_interval: Duration,
     /// `--warning-apply-duration`
     pub warning_apply_duration: Duration,
+    /// `--auto-withdraw`
+    pub auto_withdraw: bool,
 }
 
 /// How clients are authenticated.
@@ -364,6 +366,7 @@ impl Default for Requests {
             max_request_bytes: 1_572_864,
             watch_progress_notify_interval: Duration::from_secs(600),
             warning_apply_duration: Duration::from_millis(100),
+            auto_withdraw: true,
         }
     }
 }

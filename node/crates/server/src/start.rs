@@ -61,8 +61,10 @@ use crate::peers::inbound::Inbound;
 use crate::peers::outbound::RaftOutbound;
 use crate::peers::snapshots::ReceivedSnapshots;
 use crate::reconfig_check::{self, ReconfigChecker};
+use crate::state::health::HealthState;
 use crate::state::peer_diagnostics::PeerDiagnostics;
 use crate::state::progress::RaftProgress;
+use crate::state::running_clock::RunningClock;
 use crate::state::{CurrentState, State};
 
 /// Bytes of applied entries that stay in memory although no active follower needs them. For a
@@ -232,6 +234,7 @@ struct Shared {
     applier_inbox: Arc<ApplierInbox>,
     committer: Arc<committer::Control>,
     peer_diagnostics: Arc<PeerDiagnostics>,
+    health: Arc<HealthState>,
     stats: Arc<Stats>,
     wal_metrics: Arc<WalMetrics>,
     log_hold: Arc<LogHold>,
@@ -260,7 +263,10 @@ impl Shared {
             log_hold: Arc::new(LogHold::new(progress.clone(), wal_metrics.clone(), wal_dir)),
             id,
             cluster_id,
-            clock: surroundings.clock.clone(),
+            clock: Arc::new(RunningClock {
+                progress: progress.clone(),
+                wall: surroundings.clock.clone(),
+            }),
             workers: Workers::start(BLOCKING_LOOPS, apply::STACK_BYTES, runtime.clone())?,
             runtime,
             state: Arc::new(CurrentState::new(State::of(applier))),
@@ -276,6 +282,7 @@ impl Shared {
             applier_inbox: Arc::default(),
             committer: Arc::new(committer::Control::new(&config.storage)),
             peer_diagnostics: Arc::default(),
+            health: Arc::default(),
             stats: Arc::default(),
             wal_metrics,
         })
@@ -496,6 +503,7 @@ fn start_raft_loop(
         wal: shared.wal_inbox.clone(),
         applier: shared.applier_inbox.clone(),
         committer: shared.committer.clone(),
+        health: shared.health.clone(),
         outbound: Box::new(RaftOutbound::new(
             peers.handle(),
             shared.raft_inbox.clone(),
@@ -546,6 +554,7 @@ fn create_member(
         reconfig_checker,
         peers,
         peer_diagnostics: shared.peer_diagnostics.clone(),
+        health: shared.health.clone(),
         clock: shared.clock.clone(),
         committer: shared.committer.clone(),
         stats: shared.stats.clone(),

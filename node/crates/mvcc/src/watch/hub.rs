@@ -263,7 +263,7 @@ impl WatchHub {
     }
 
     /// Only a hint: it takes no lock.
-    pub(crate) fn has_streams(&self) -> bool {
+    pub fn has_streams(&self) -> bool {
         self.has_streams.load(Ordering::Relaxed)
     }
 

@@ -361,7 +361,7 @@ impl Cluster {
     /// Continues to apply entries.
     pub(crate) fn resume_apply(&mut self, id: u64) {
         self.node(id).cannot_apply = false;
-        self.node(id).inputs.database_writable = Some(true);
+        self.node(id).inputs.is_fit_to_lead = Some(true);
         self.execute(id, Effects::default());
         self.settle();
     }

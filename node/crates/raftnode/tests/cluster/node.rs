@@ -1206,7 +1206,7 @@ fn a_member_that_cannot_apply_votes_for_one_that_can() {
     for seed in 0..40 {
         let mut cluster = Cluster::new(&[1, 2, 3], seed);
         cluster.elect(1);
-        cluster.node(3).inputs.database_writable = Some(false);
+        cluster.node(3).inputs.is_fit_to_lead = Some(false);
         cluster.tick_all(1);
         cluster.crash(1);
         cluster.tick_all(6 * ELECTION_TICKS);

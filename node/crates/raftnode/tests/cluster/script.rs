@@ -99,7 +99,7 @@ fn command(cluster: &mut Cluster, line: &str) {
         "stall" => cluster.node(id(1)).cannot_apply = true,
         "resume" => cluster.resume_apply(id(1)),
         "full" => {
-            cluster.node(id(1)).inputs.database_writable = Some(false);
+            cluster.node(id(1)).inputs.is_fit_to_lead = Some(false);
             cluster.settle();
         }
         "add" => cluster.change(id(1), &Change::Add(member(id(2)))),

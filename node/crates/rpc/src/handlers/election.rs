@@ -26,6 +26,7 @@ use crate::context::{CallInfo, Context};
 use crate::memory::LockMemory;
 use crate::status::Status;
 use crate::stream::{Encode, Responses, Room, Sender};
+use crate::withdrawal;
 
 /// Responses of `Observe` that are queued for the client.
 const LEADERS_WAITING: usize = 4;
@@ -153,6 +154,7 @@ pub(crate) async fn observe(
                 result => result,
             },
             status = admission::leader_lost(&context), if call.require_leader => Err(status),
+            status = withdrawal::begun(&context) => Err(status),
             () = sender.closed() => return,
             _ = stopping.wait_for(Option::is_some) => Err(api::Error::Stopped.into()),
         };

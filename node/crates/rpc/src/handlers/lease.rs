@@ -13,6 +13,7 @@ use crate::context::{CallInfo, Context};
 use crate::spans;
 use crate::status::Status;
 use crate::stream::{Encode, Requests, Responses, Sender};
+use crate::withdrawal;
 
 /// Keep-alive responses that are queued for the client.
 const KEEP_ALIVES_WAITING: usize = 16;
@@ -128,7 +129,6 @@ async fn renew_all(
     sender: &Sender<pb::LeaseKeepAliveResponse>,
 ) -> Result<(), Status> {
     let member = &context.member;
-    let raft_client = &context.raft_client;
     loop {
         let request = match requests.next::<pb::LeaseKeepAliveRequest>().await {
             Ok(Some(request)) => request,
@@ -142,24 +142,11 @@ async fn renew_all(
         };
         let began = Instant::now();
         let _span = call.span.child(|| spans::lease_renew(&request));
-        if member.progress.leader() == 0 {
-            // For the error `no leader`, at which clients with `hasleader` give their leases up.
-            let deadline = Instant::now() + member.config.raft.request_timeout();
-            let leader = member.wait_leader(deadline).await;
-            leader.map_err(|_| admission::no_leader(context))?;
-        }
-        member.catch_up(raft_client).await?;
-        // As in etcd, the header is taken before the renewal.
-        let header = context.header(member.state.get().mvcc.revision());
-        let id = request.id;
-        let permits = |check: &PermissionCheck<'_>| check.renew_lease(id);
-        member.permit_read(raft_client, &call.credentials, permits).await?;
-        let ttl = match member.lease_renew(raft_client, id).await {
-            Ok(ttl) => ttl,
-            Err(api::Error::LeaseNotFound) => 0,
-            Err(error) => return Err(error.into()),
+        let renewed = tokio::select! {
+            biased;
+            renewed = renew(context, call, request.id) => renewed?,
+            status = withdrawal::renewal_is_late(context) => return Err(status),
         };
-        let renewed = pb::LeaseKeepAliveResponse { header: Some(header), id, ttl };
         if let Some(chosen) = context.choose_for_usage(call, began) {
             let bytes = request.encoded_len() + renewed.encoded_len();
             chosen.count("LeaseRenew", None, bytes, began.elapsed());
@@ -168,6 +155,32 @@ async fn renew_all(
             return Ok(());
         }
     }
+}
+
+async fn renew(
+    context: &Context,
+    call: &CallInfo,
+    id: i64,
+) -> Result<pb::LeaseKeepAliveResponse, Status> {
+    let member = &context.member;
+    let raft_client = &context.raft_client;
+    if member.progress.leader() == 0 {
+        // For the error `no leader`, at which clients with `hasleader` give their leases up.
+        let deadline = Instant::now() + member.config.raft.request_timeout();
+        let leader = member.wait_leader(deadline).await;
+        leader.map_err(|_| admission::no_leader(context))?;
+    }
+    member.catch_up(raft_client).await?;
+    // As in etcd, the header is taken before the renewal.
+    let header = context.header(member.state.get().mvcc.revision());
+    let permits = |check: &PermissionCheck<'_>| check.renew_lease(id);
+    member.permit_read(raft_client, &call.credentials, permits).await?;
+    let ttl = match member.lease_renew(raft_client, id).await {
+        Ok(ttl) => ttl,
+        Err(api::Error::LeaseNotFound) => 0,
+        Err(error) => return Err(error.into()),
+    };
+    Ok(pb::LeaseKeepAliveResponse { header: Some(header), id, ttl })
 }
 
 fn unexpected(response: &apply::Response) -> Status {

@@ -311,6 +311,7 @@ pub(crate) async fn health_watch(
 ) -> Result<Responses, Status> {
     let (sender, responses) = Sender::new(&context.shared.memory, 1, encode);
     let mut stopping = context.member.lifecycle.stopping();
+    let mut availability = context.member.health.availability_changes();
     let mut defragmenting = context.member.committer.defragmenting.subscribe();
     // The stream must not keep the name, which may be as large as a request.
     let is_unknown = !request.service.is_empty();
@@ -329,10 +330,20 @@ pub(crate) async fn health_watch(
                 () = sender.closed() => return,
                 _ = stopping.wait_for(Option::is_some) => return,
                 Ok(()) = defragmenting.changed() => {}
+                Ok(()) = availability.changed() => {}
             }
         }
     });
     Ok(responses)
+}
+
+/// `quorate.Health/Report`
+pub(crate) async fn health_report(
+    context: Arc<Context>,
+    _: Credentials,
+    _: health::Request,
+) -> Result<health::Report, Status> {
+    Ok(context.member.health_report())
 }
 
 /// The status of the whole server. `StopGRPCServiceOnDefrag` makes clients that check it use another
@@ -341,6 +352,11 @@ fn health(context: &Context) -> HealthCheckResponse {
     let member = &context.member;
     let is_stopped = member.config.features.stop_grpc_service_on_defrag
         && *member.committer.defragmenting.borrow();
-    let status = if is_stopped { ServingStatus::NotServing } else { ServingStatus::Serving };
+    let is_unavailable = member.verdict().reaches(health::Level::Unavailable);
+    let status = if is_stopped || is_unavailable {
+        ServingStatus::NotServing
+    } else {
+        ServingStatus::Serving
+    };
     HealthCheckResponse { status: status as i32 }
 }

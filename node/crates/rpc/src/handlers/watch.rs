@@ -26,6 +26,7 @@ use crate::context::{CallInfo, Context};
 use crate::limits::Limit;
 use crate::status::Status;
 use crate::stream::{Encode, Requests, Responses, Room, Sender};
+use crate::withdrawal;
 use crate::{admission, spans};
 
 /// Encoded responses between the stream's queue and the socket.
@@ -75,6 +76,7 @@ async fn serve(
         result = send_responses(&direct, &stream, &wake, &capacity, sender) => result,
         status = unconfirmed.confirm() => Err(status),
         status = admission::leader_lost(context), if call.require_leader => Err(status),
+        status = withdrawal::begun(context) => Err(status),
         () = sender.closed() => Ok(()),
         _ = stopping.wait_for(Option::is_some) => Err(api::Error::Stopped.into()),
     };

@@ -1,7 +1,9 @@
-//! The health checks `/health`, `/livez` and `/readyz`. The responses equal etcd's byte for byte (etcd
-//! `etcdhttp/health.go`).
+//! The health checks `/health`, `/livez` and `/readyz` (etcd `etcdhttp/health.go`). While the member's
+//! verdict has no finding, the responses equal etcd's byte for byte. `/livez` ignores the verdict: a
+//! restart repairs none of its causes.
 
 use bytes::Bytes;
+use health::{Cause, Level};
 use http::{Response, StatusCode, header};
 use servemux::values;
 
@@ -48,6 +50,10 @@ impl Check {
             }
             Self::SerializableRead => read(context, true).await.map_err(|error| error.to_string()),
             Self::LinearizableRead => {
+                let verdict = context.member.verdict();
+                if verdict.reaches(Level::Unavailable) {
+                    return Err(verdict.to_string());
+                }
                 linearizable_read(context).await.map_err(|error| error.to_string())
             }
             Self::NonLearner => {
@@ -78,7 +84,7 @@ pub(super) async fn health(context: &Context, query: &str) -> Response<Bytes> {
     context.member.stats.count_health(healthy);
     let body = serde_json::json!({
         "health": if healthy { "true" } else { "false" },
-        "reason": reason.unwrap_or_default(),
+        "reason": reason.unwrap_or_else(|| context.member.verdict().to_string()),
     })
     .to_string();
     if healthy {
@@ -106,12 +112,15 @@ async fn health_failure(
     let result = if serializable {
         read(context, true).await
     } else {
+        let verdict = context.member.verdict();
+        if verdict.has(Cause::CutOff) {
+            return Some(format!("RAFT NO LEADER:{verdict}"));
+        }
         if context.member.progress.leader() == 0 {
             return Some("RAFT NO LEADER".to_owned());
         }
-        // A read through a member that cannot apply entries would time out.
-        if let Some(failure) = context.member.apply_failure() {
-            return Some(format!("APPLY ERROR:{failure}"));
+        if verdict.reaches(Level::Degraded) {
+            return Some(format!("APPLY ERROR:{verdict}"));
         }
         linearizable_read(context).await
     };
@@ -161,6 +170,11 @@ pub(super) async fn checks(
                 failed = true;
                 lines.push_str(&format!("[-]{} failed: {why}\n", check.name()));
             }
+        }
+    }
+    if root == "readyz" && !failed {
+        for finding in context.member.verdict().findings() {
+            lines.push_str(&format!("[!]{finding}\n"));
         }
     }
     if failed {

@@ -1,12 +1,13 @@
 //! The tasks that a member runs in the background: it publishes its name, decides the cluster
-//! version, revokes expired leases, compacts, defragments, writes the index cache, and compares
-//! members and hashes. They run on the peers' runtime until the member stops.
+//! version, revokes expired leases, compacts, defragments, writes the index cache, compares
+//! members and hashes, and judges its health. They run on the peers' runtime until the member stops.
 
 mod agreement;
 mod compactor;
 pub mod corrupt;
 mod forecast;
 mod forwarded_changes;
+mod health;
 mod index_cache;
 mod reclaim;
 mod versions;
@@ -42,6 +43,7 @@ pub fn start(
     spawn(member, follow_membership(m()));
     spawn(member, advance_ticks(m()));
     spawn(member, publish(m(), c()));
+    spawn(member, health::run(m(), c()));
     spawn(member, agreement::compare_members(m(), c()));
     spawn(member, forwarded_changes::run(m(), c(), changes));
     spawn(member, demote_lessor(m()));

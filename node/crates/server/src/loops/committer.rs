@@ -2,7 +2,7 @@
 //!
 //! It commits a batch when the applier has filled one, and at the latest
 //! `--backend-batch-interval` after its first change. If the disk is full it retries. Meanwhile the
-//! batch can be read from memory, [`Control::failure`] returns the cause, and a leader transfers its
+//! batch can be read from memory, the verdict on health has the cause, and a leader transfers its
 //! leadership.
 
 mod defragmentation;
@@ -15,8 +15,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use backend::{Backend, Committer};
+use health::Finding;
 use marks::mark;
 use parking_lot::Mutex;
+use quorum::DATABASE_STALL_MIN;
 use tokio::sync::{oneshot, watch};
 
 use metrics::Histogram;
@@ -32,7 +34,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// A commit that takes longer is logged (etcd's threshold for a slow fdatasync).
 const SLOW_COMMIT: Duration = Duration::from_secs(1);
 
-/// After this time a commit is considered to hang. Even a slow disk writes the largest batch
+/// After this time in one commit, a leader transfers its leadership. Even a slow disk writes the largest batch
 /// faster.
 const COMMIT_TIME_MAX: Duration = Duration::from_secs(20);
 
@@ -104,23 +106,20 @@ impl Control {
     }
 
     /// The reason why the database cannot be written now, if there is one.
-    pub fn failure(&self) -> Option<String> {
-        self.failure_after(COMMIT_TIME_MAX)
-    }
-
-    /// The same, where a commit hangs if it takes longer than `time_max`.
-    pub(crate) fn failure_after(&self, time_max: Duration) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<Finding> {
         let progress = self.progress.lock();
         if let Some((failure, since)) = &progress.failure {
             let seconds = since.elapsed().as_secs();
-            return Some(format!("{failure} (for {seconds} s)"));
+            let text = format!("{failure} (for {seconds} s)");
+            return Some(Finding::new(health::Cause::DiskFails, text));
         }
         let took = progress.began?.elapsed();
-        (took > time_max).then(|| {
-            format!(
+        (took > DATABASE_STALL_MIN).then(|| {
+            let text = format!(
                 "a commit of the database has not returned for {} s: its disk does not answer",
                 took.as_secs()
-            )
+            );
+            Finding::new(health::Cause::DiskHangs, text)
         })
     }
 

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use health::{Cause, Finding};
 use quorum::DATABASE_STALL_MIN;
 
 use crate::loops::committer;
@@ -30,29 +31,30 @@ pub(crate) struct Disks {
 }
 
 impl Disks {
-    /// The known failures, as errors of `Status`.
-    pub(crate) fn errors(&self) -> Vec<String> {
-        let mut errors = Vec::new();
-        errors.extend(self.wal_metrics.activity.failure());
-        errors.extend(self.committer.failure_after(DATABASE_STALL_MIN));
-        if errors.is_empty() {
-            errors.extend(self.progress.apply_stall());
+    /// The known failures.
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        findings.extend(self.wal_metrics.activity.failure());
+        findings.extend(self.committer.failure());
+        if findings.is_empty() {
+            let stall = self.progress.apply_stall();
+            findings.extend(stall.map(|text| Finding::new(Cause::DiskHangs, text)));
         }
-        errors
+        findings
     }
 
     /// Writes the log and the database, and returns the failures. Any write that ends after the
     /// call counts, so the test of a busy member does not wait behind its other writes.
-    pub(crate) async fn test(&self) -> Vec<String> {
+    pub(crate) async fn test(&self) -> Vec<Finding> {
         let deadline = Instant::now() + TEST_TIME_MAX;
         let syncs = self.wal_metrics.fsync_seconds.count();
         let commits = self.committer.commit_seconds.count();
         if self.wal_metrics.activity.request_test() {
             self.wal.push(WalJob::Test);
         }
-        let errors = self.errors();
-        if !errors.is_empty() {
-            return errors;
+        let findings = self.findings();
+        if !findings.is_empty() {
+            return findings;
         }
         // First, so that the commit is not empty.
         self.state.get().backend.request_write();
@@ -60,19 +62,19 @@ impl Disks {
         let _request = self.committer.commit();
         loop {
             tokio::time::sleep(TEST_PAUSE).await;
-            let mut errors = self.errors();
+            let findings = self.findings();
             let has_synced = self.wal_metrics.fsync_seconds.count() > syncs;
             let has_committed = self.committer.commit_seconds.count() > commits;
-            if !errors.is_empty() || has_synced && has_committed {
-                return errors;
+            if !findings.is_empty() || has_synced && has_committed {
+                return findings;
             }
             if Instant::now() >= deadline {
                 let file = if has_synced { "database" } else { "log" };
-                errors.push(format!(
-                        "a test write to the {file} has not returned for {} s: its disk does not answer",
-                        TEST_TIME_MAX.as_secs()
-                    ));
-                return errors;
+                let text = format!(
+                    "a test write to the {file} has not returned for {} s: its disk does not answer",
+                    TEST_TIME_MAX.as_secs()
+                );
+                return vec![Finding::new(Cause::DiskHangs, text)];
             }
         }
     }

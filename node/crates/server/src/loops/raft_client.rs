@@ -109,6 +109,11 @@ impl RaftClients {
         &self.all
     }
 
+    /// The raft clients of the serving runtimes.
+    pub(crate) fn serving(&self) -> &[Arc<RaftClient>] {
+        self.all.split_last().map_or(&[], |(_own, serving)| serving)
+    }
+
     pub(super) fn get(&self, index: u8) -> Option<&RaftClient> {
         self.all.get(usize::from(index)).map(Arc::as_ref)
     }
@@ -339,12 +344,14 @@ impl RaftClient {
         for (_, sender) in replies.replies {
             let _ = sender.send(Err(error.clone()));
         }
+        self.out.lock().closed = true;
+        self.fail_reads(error);
+    }
+
+    /// Sends this error to every handler that waits for a linearizable read.
+    pub(crate) fn fail_reads(&self, error: &api::Error) {
         // The outbox before the rounds: `flush` moves readers from the first to the second.
-        let readers = {
-            let mut out = self.out.lock();
-            out.closed = true;
-            std::mem::take(&mut out.readers)
-        };
+        let readers = std::mem::take(&mut self.out.lock().readers);
         let rounds = std::mem::take(&mut *self.rounds.lock());
         for reader in readers.into_iter().chain(rounds.into_iter().flat_map(|round| round.readers))
         {
@@ -383,7 +390,8 @@ impl RaftClient {
         }
     }
 
-    fn has_deadlines(&self) -> bool {
+    /// Whether requests wait, or have waited a moment ago.
+    pub(crate) fn has_deadlines(&self) -> bool {
         !self.waiting.lock().deadlines.is_empty() || !self.rounds.lock().is_empty()
     }
 

@@ -30,6 +30,7 @@ use crate::loops::raft_inbox::{RaftInbox, split_read_tag};
 use crate::loops::snapshots::PinnedSnapshots;
 use crate::loops::wal_writer::{WalInbox, WalJob};
 use crate::metrics::stats::Stats;
+use crate::state::health::HealthState;
 use crate::state::progress::RaftProgress;
 
 /// Proposals that wait for a leader. As in etcd, each may wait until it times out. This is the
@@ -73,6 +74,7 @@ pub(crate) struct RaftLoop {
     pub(crate) applier: Arc<ApplierInbox>,
     /// Reports whether the database can be written.
     pub committer: Arc<committer::Control>,
+    pub(crate) health: Arc<HealthState>,
     pub(crate) outbound: Box<dyn Outbound>,
     pub background: Box<dyn BackgroundWork>,
     pub pinned: Arc<PinnedSnapshots>,
@@ -191,7 +193,8 @@ impl RaftLoop {
         inputs.add_due_ticks(ticks);
         self.progress.ticked();
         self.pinned.drop_expired();
-        inputs.database_writable = Some(self.committer.is_writable());
+        inputs.is_fit_to_lead =
+            Some(self.committer.is_writable() && !self.health.is_slower_than_peers());
         self.release_held(&mut kept.held, inputs);
         self.drop_late_reads(&mut kept.overflow);
     }

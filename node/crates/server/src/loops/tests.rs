@@ -141,6 +141,7 @@ fn raft_loop(
 ) -> RaftLoop {
     let Shared { inbox, progress, raft_clients, lifecycle, pinned, .. } = shared.clone();
     RaftLoop {
+        health: Arc::default(),
         node,
         inbox,
         wal: wal.clone(),

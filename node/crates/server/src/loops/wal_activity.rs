@@ -1,8 +1,9 @@
 //! The activity of the WAL writer, for other threads: a write that hangs cannot report itself.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use health::{Cause, Finding};
 use parking_lot::Mutex;
 use quorum::LOG_STALL_MIN;
 
@@ -18,17 +19,22 @@ pub(crate) struct WalActivity {
 
 impl WalActivity {
     /// The reason why the log cannot be written now or soon, if there is one.
-    pub(crate) fn failure(&self) -> Option<String> {
-        let began = *self.began.lock();
-        let took = began.map(|began| began.elapsed());
-        if let Some(took) = took.filter(|took| *took >= LOG_STALL_MIN) {
-            return Some(format!(
+    pub(crate) fn failure(&self) -> Option<Finding> {
+        if let Some(took) = self.running_for().filter(|took| *took >= LOG_STALL_MIN) {
+            let text = format!(
                 "a write of the log has not returned for {} s: its disk does not answer",
                 took.as_secs()
-            ));
+            );
+            return Some(Finding::new(Cause::DiskHangs, text));
         }
         let error = self.preallocation_error.lock().clone()?;
-        Some(format!("the next log segment cannot be created: {error}"))
+        let text = format!("the next log segment cannot be created: {error}");
+        Some(Finding::new(Cause::DiskFails, text))
+    }
+
+    /// The age of the current batch of writes.
+    pub(crate) fn running_for(&self) -> Option<Duration> {
+        self.began.lock().map(|began| began.elapsed())
     }
 
     /// Returns whether the caller must queue a test; false if one already waits.

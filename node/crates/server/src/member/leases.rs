@@ -8,6 +8,7 @@ use api::etcdserverpb as pb;
 use failpoint::failpoint;
 use lease::{LeaseId, Renewal, WaitEnd};
 use marks::mark;
+use raftpb::MemberId;
 
 use crate::loops::raft_client::RaftClient;
 use crate::member::Member;
@@ -35,7 +36,7 @@ impl Member {
                     result => return result,
                 }
             } else {
-                match self.peers.lease_renew(leader, id, deadline).await {
+                match self.while_leads(leader, self.peers.lease_renew(leader, id, deadline)).await {
                     Ok(ttl) => return Ok(ttl),
                     Err(api::Error::LeaseNotFound) => return Err(api::Error::LeaseNotFound),
                     Err(error) => tracing::debug!(%error, "renewing a lease at the leader failed"),
@@ -45,6 +46,24 @@ impl Member {
                 return Err(api::Error::Timeout);
             }
             tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Abandons a request to the leader when another member leads: a leader that is frozen would
+    /// not answer before the client has given its lease up.
+    async fn while_leads<T>(
+        &self,
+        leader: MemberId,
+        request: impl Future<Output = Result<T, api::Error>>,
+    ) -> Result<T, api::Error> {
+        let mut leadership = self.progress.leadership();
+        let replaced = leadership.wait_for(|soft| soft.leader.is_some_and(|now| now != leader));
+        tokio::select! {
+            result = request => result,
+            _ = replaced => {
+                mark!("request about a lease follows a change of the leader");
+                Err(api::Error::LeaderChanged)
+            }
         }
     }
 
@@ -126,7 +145,8 @@ impl Member {
             let result = if leader == self.id {
                 self.lease_time_to_live_here(raft_client, &request).await
             } else {
-                self.peers.lease_time_to_live(leader, &request, deadline).await
+                self.while_leads(leader, self.peers.lease_time_to_live(leader, &request, deadline))
+                    .await
             };
             match result {
                 Ok(response) => return Ok(response),

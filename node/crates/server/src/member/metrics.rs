@@ -175,6 +175,7 @@ impl Member {
             "The revision of the last compaction in store.",
             state.mvcc.compact_revision(),
         );
+        self.write_health_metrics(&mut text);
         self.reconfig_checker.write_metrics(&mut text);
         self.peers.write_metrics(&mut text);
         stats.write(&mut text, &state, &self.config.features, &self.wal_metrics.snap_save_seconds);

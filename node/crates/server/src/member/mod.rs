@@ -4,6 +4,7 @@ pub mod access;
 mod changes;
 mod defragment;
 pub(crate) mod downgrade;
+mod health;
 mod leases;
 mod metrics;
 pub(crate) mod peer_api;
@@ -36,6 +37,7 @@ use crate::metrics::stats::Stats;
 use crate::peers::Peers;
 use crate::reconfig_check::ReconfigChecker;
 use crate::state::CurrentState;
+use crate::state::health::HealthState;
 use crate::state::peer_diagnostics::PeerDiagnostics;
 use crate::state::progress::RaftProgress;
 
@@ -54,7 +56,8 @@ pub struct Member {
     pub(crate) reconfig_checker: Arc<ReconfigChecker>,
     pub peers: Peers,
     pub(crate) peer_diagnostics: Arc<PeerDiagnostics>,
-    /// Monotonic time, for leases.
+    pub health: Arc<HealthState>,
+    /// The time of leases and tokens, see `RunningClock`.
     pub clock: Arc<dyn Clock>,
     pub committer: Arc<committer::Control>,
     pub stats: Arc<Stats>,
@@ -178,19 +181,6 @@ impl Member {
         let reply = reply.await;
         self.stats.count_request(request_type, was_applied(&reply), began.elapsed());
         reply
-    }
-
-    /// The reason why this member cannot write its database or apply entries, if there is one.
-    /// Other members can serve clients meanwhile.
-    pub fn apply_failure(&self) -> Option<String> {
-        let failure = self.committer.failure();
-        failure.or_else(|| self.progress.apply_stall())
-    }
-
-    /// The errors of `Status` about this member itself. With `tests_disks` it first writes its log
-    /// and its database, so that an idle member notices a disk that hangs.
-    pub async fn own_errors(&self, tests_disks: bool) -> Vec<String> {
-        if tests_disks { self.disks.test().await } else { self.disks.errors() }
     }
 
     /// Rejects a request that exceeds the space quota. Also raises the NOSPACE alarm, which stops the

@@ -110,7 +110,7 @@ impl PeerApi for MemberApi {
         let found = self.get();
         Box::pin(async move {
             let (member, _) = found?;
-            Ok(member.disks.test().await)
+            Ok(member.own_errors(true).await)
         })
     }
 
@@ -149,6 +149,11 @@ impl PeerApi for MemberApi {
         let found = self.get();
         Box::pin(async move {
             let (member, raft_client) = found?;
+            if member.health.service().is_withdrawn() {
+                // Peers conclude from this request that their clients can use this member.
+                let status = http::StatusCode::INTERNAL_SERVER_ERROR;
+                return Err(Refusal::text(status, "failed linearized read: out of service"));
+            }
             raft_client.linearizable_read().await.map_err(|error| {
                 Refusal::text(
                     http::StatusCode::INTERNAL_SERVER_ERROR,

@@ -102,7 +102,7 @@ impl Member {
         let probe = raft_client.propose(probe(), usize::MAX);
         // The probe may wait for a sync that is running, and then for its own.
         if !matches!(timeout(2 * LOG_STALL_MIN, probe).await, Ok(Ok(_))) {
-            let own = Fault::of(&self.disks.errors(), false);
+            let own = Fault::of(&self.own_errors(false).await, false);
             let mut faults: BTreeMap<_, _> =
                 members.iter().map(|id| (*id, Some(Fault::Untested))).collect();
             faults.insert(self.id, own);
@@ -127,11 +127,12 @@ impl Member {
         id: MemberId,
         log_advances: impl Future<Output = bool> + Send + 'static,
     ) {
-        let own_disks = (id == self.id).then(|| self.disks.clone());
+        let own = (id == self.id).then(|| (self.disks.clone(), self.verdict().errors()));
         let peer_disks = self.peers.test_disks(id, DISK_TEST_TIME_MAX);
         let disks = async move {
-            let errors = match own_disks {
-                Some(disks) => disks.test().await,
+            let errors = match own {
+                Some((_, known)) if Fault::of(&known, false).is_some() => known,
+                Some((disks, _)) => disks.test().await.iter().map(ToString::to_string).collect(),
                 None => peer_disks.await,
             };
             Fault::of(&errors, false).map_or(Ok(()), Err)

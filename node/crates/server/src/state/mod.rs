@@ -1,8 +1,11 @@
 //! State that the threads of a member share: the stores that requests read ([`State`]), the
-//! progress of raft ([`progress`]), and information about the other members ([`peer_diagnostics`]).
+//! progress of raft ([`progress`]), its [`health`], and information about the other members
+//! ([`peer_diagnostics`]).
 
+pub(crate) mod health;
 pub(crate) mod peer_diagnostics;
 pub(crate) mod progress;
+pub(crate) mod running_clock;
 
 use std::sync::Arc;
 

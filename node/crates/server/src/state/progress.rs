@@ -41,7 +41,7 @@ pub struct RaftProgress {
     applied: AtomicU64,
     /// See [`raftnode::RaftNode::acknowledged_max`].
     acknowledged_max: AtomicU64,
-    last_tick_ms: AtomicU64,
+    ticks: RwLock<Ticks>,
     /// A raft loop that has not ticked for this long is paused.
     pause_min: Duration,
     pauses: AtomicU64,
@@ -56,6 +56,14 @@ pub struct RaftProgress {
     leadership: watch::Sender<SoftState>,
     elected: Mutex<Option<Instant>>,
     leader_lost: Mutex<Option<Instant>>,
+}
+
+/// Times since the start.
+#[derive(Default)]
+struct Ticks {
+    last: Duration,
+    /// The sum of all pauses before it.
+    paused: Duration,
 }
 
 /// While it exists, the raft loop publishes its status after each turn.
@@ -80,7 +88,7 @@ impl RaftProgress {
             committed: AtomicU64::new(applied),
             applied: AtomicU64::new(applied),
             acknowledged_max: AtomicU64::new(applied),
-            last_tick_ms: AtomicU64::new(0),
+            ticks: RwLock::default(),
             pause_min: PAUSE_TICKS * tick,
             pauses: AtomicU64::new(0),
             pauses_confirmed: AtomicU64::new(0),
@@ -215,8 +223,15 @@ impl RaftProgress {
     }
 
     fn since_tick(&self) -> Duration {
-        let last = Duration::from_millis(self.last_tick_ms.load(Ordering::Acquire));
+        let last = self.ticks.read().last;
         self.started.elapsed().saturating_sub(last)
+    }
+
+    /// The time since the start without the pauses, also without one that the raft loop has not
+    /// noticed yet. It never goes back.
+    pub(crate) fn running_time(&self) -> Duration {
+        let ticks = self.ticks.read();
+        self.started.elapsed().min(ticks.last + self.pause_min) - ticks.paused
     }
 
     /// Called by the applier before it sends the responses up to this index.
@@ -282,11 +297,30 @@ impl RaftProgress {
 
     /// Called by the raft loop at each tick.
     pub(crate) fn ticked(&self) {
-        if self.since_tick() >= self.pause_min {
+        // Held while the pause is counted: a reader that sees this tick also sees the pause.
+        let mut ticks = self.ticks.write();
+        let now = self.started.elapsed();
+        if let Some(pause) = now.checked_sub(ticks.last + self.pause_min) {
             self.pauses.fetch_add(1, Ordering::Relaxed);
+            ticks.paused += pause;
         }
-        let ms = self.started.elapsed().as_millis() as u64;
-        // Stored after the pause was counted: a reader that sees this tick also sees the pause.
-        self.last_tick_ms.store(ms, Ordering::Release);
+        ticks.last = now;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_running_time_stands_still_during_a_pause() {
+        let tick = Duration::from_secs(10);
+        let mut progress = RaftProgress::new(MemberId(1), tick, 1, 0);
+        progress.started -= 4 * tick;
+        assert_eq!(progress.running_time(), PAUSE_TICKS * tick, "before the next tick");
+        progress.ticked();
+        progress.started -= tick;
+        let after_pause = progress.running_time() - PAUSE_TICKS * tick;
+        assert!((tick..2 * tick).contains(&after_pause), "{after_pause:?}");
     }
 }

@@ -1,0 +1,79 @@
+//! The table of causes: name, level and next step.
+
+/// How much a cause affects the member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Level {
+    /// The member works, but something around it is wrong. No probe fails.
+    Warning,
+    /// The member may still serve, but the quorum must not depend on it: `/health` fails, and
+    /// `Status` has an error.
+    Degraded,
+    /// The member cannot serve writes: `/readyz` and gRPC's health service fail as well.
+    Unavailable,
+}
+
+macro_rules! causes {
+    ($($name:ident, $level:ident, $next_step:literal;)*) => {
+        /// What is wrong. The names are part of the interface.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum Cause {
+            $($name,)*
+        }
+
+        impl Cause {
+            /// All causes. One that can explain another comes before it.
+            pub const ALL: &[Cause] = &[$(Cause::$name,)*];
+
+            /// The name in errors, metrics and JSON.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Cause::$name => stringify!($name),)*
+                }
+            }
+
+            /// How much it affects the member.
+            pub fn level(self) -> Level {
+                match self {
+                    $(Cause::$name => Level::$level,)*
+                }
+            }
+
+            /// What the person on call should do.
+            pub fn next_step(self) -> &'static str {
+                match self {
+                    $(Cause::$name => $next_step,)*
+                }
+            }
+        }
+    };
+}
+
+causes! {
+    DiskHangs, Degraded, "repair or replace the disk, and restart or remove no other member meanwhile";
+    DiskFails, Degraded, "free space on the disk, or repair it";
+    DiskSlow, Degraded, "find out what else uses the disk, or move the member to a faster one";
+    PacketLoss, Warning, "check the links, the MTU and the firewall between the members";
+    CpuThrottled, Warning, "raise or remove the CPU limit of the member, or reduce its load";
+    FilesUsedUp, Warning, "find the client that leaks connections with `quorate top`, or raise the limit of open files";
+    ClockDiffers, Warning, "synchronize the clocks of the machines";
+    LogBlocked, Warning, "check the program or the disk that receives the member's log";
+    ColdReads, Warning, "give the member enough memory for its database, or a faster disk";
+    CutOff, Unavailable, "check the network and the firewall between this member and the others";
+    FallsBehind, Unavailable, "check the disk and the CPU of this member, and whether large packets from the leader reach it";
+    Unstable, Unavailable, "find the cause of the earlier outages in the member's log; it returns by itself";
+    NoQuorum, Unavailable, "start the members that are down, or reconnect them";
+    NothingCommits, Unavailable, "check the disks of all members, and whether large packets pass between them";
+    Overloaded, Warning, "find the client that causes the load with `quorate top`, or give the members more resources";
+}
+
+impl Cause {
+    /// The cause with this name; `None` if a later version has added it.
+    pub fn named(name: &str) -> Option<Cause> {
+        Cause::ALL.iter().copied().find(|cause| cause.name() == name)
+    }
+
+    /// The cause of an error of `Status`; `None` for those of etcd and of earlier versions.
+    pub fn of_error(error: &str) -> Option<Cause> {
+        Cause::named(error.split_once(':')?.0)
+    }
+}

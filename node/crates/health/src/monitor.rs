@@ -1,0 +1,317 @@
+//! The monitor: judges the progress of a member, and decides when it withdraws from its clients.
+//!
+//! The member makes linearizable reads of its own. Such a read needs all that a client needs: a leader,
+//! the link to it, the disk and the applier. If it stalls, the member asks its peers for a read.
+//!
+//! ```text
+//!              own read stalls, and ┬ the others serve theirs ──────────▶ Withdrawn
+//!   Serving ───────────────────────┼ no leader, and a quorum is silent ─▶ Isolated
+//!      ▲                            └ the others do no better ──────────▶ Serving
+//!      └── own read is prompt (after a wait, if this happened just before), or the others do no better
+//! ```
+//!
+//! A member that has withdrawn rejects the reads of its peers too. So no two members stay away
+//! because each relies on the other.
+//!
+//! Time is counted in samples. A process that was paused or starved has therefore not waited.
+
+use std::time::Duration;
+
+use crate::cause::Cause;
+use crate::verdict::{Finding, Service};
+
+/// The time between two calls of [`Monitor::sample`].
+pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A peer that needs longer for a read is no better place for clients.
+pub const PEER_CHECK_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// Samples between two own reads.
+const READ_PAUSE: u32 = 2;
+
+/// The same while there is no work, for which a member should not wake its peers.
+const IDLE_READ_PAUSE: u32 = 10;
+
+/// A read that has waited for this many samples is slow: the member begins to check its peers.
+const READ_SLOW: u32 = 2;
+
+/// After this many it has stalled. etcd's clients wait for five seconds, so their reads can still
+/// be repeated elsewhere.
+const READ_STALLED: u32 = 4;
+
+/// Samples for which a new leader may need to serve the read that waited for it.
+const NEW_LEADER_GRACE: u32 = 2;
+
+/// Samples after which entries that wait for a quorum are reported.
+const COMMIT_STALLED: u32 = 6;
+
+/// The score at which a disk is slow. A sample in which the log trails a quorum adds one.
+const SLOW_SCORE: u32 = 8;
+
+/// What any other sample subtracts, so that single slow syncs never add up.
+const PROMPT_CREDIT: u32 = 3;
+
+/// A member that withdraws within this many samples after its return is unstable.
+const RELAPSE_WINDOW: u32 = 60;
+
+/// Samples for which an unstable member stays away longer, for each relapse: every return costs its
+/// clients the calls of the next stall.
+const RELAPSE_WAIT: u32 = 10;
+
+/// The limit of that wait, because some clients have no other endpoint.
+const RELAPSE_WAIT_MAX: u32 = 30;
+
+/// What a member observes about itself.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Sample {
+    pub has_leader: bool,
+    /// How often it has seen a new leader.
+    pub leader_changes: u64,
+    /// False for a learner, which has no such clients, and if the owner has switched it off.
+    pub may_withdraw: bool,
+    /// Whether watchers or requests wait.
+    pub has_clients: bool,
+    /// Whether a snapshot replaces its database, which moves the indexes in one step.
+    pub is_installing: bool,
+    pub last_index: u64,
+    pub committed: u64,
+    /// The last index that is durable on this member.
+    pub persisted: u64,
+}
+
+/// The result of asking each other voter for a linearizable read. Those that are not counted are
+/// known to be no better: they refuse connections, or they answer but serve no read.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Peers {
+    /// All voters, including this member.
+    pub voters: usize,
+    /// Those that have served the read within [`PEER_CHECK_TIME_MAX`].
+    pub serving: usize,
+    /// Those that have not answered at all.
+    pub silent: usize,
+}
+
+impl Peers {
+    /// Whether the others may be a working quorum without this member.
+    fn may_suffice(self) -> bool {
+        self.serving + self.silent >= quorum::need(self.voters)
+    }
+}
+
+/// See the documentation of this module.
+#[derive(Debug, Default)]
+pub struct Monitor {
+    last: Sample,
+    /// Whether the log has grown between the last two samples.
+    is_busy: bool,
+    /// Samples for which the own read has waited; `None` if there is none.
+    read_waited: Option<u32>,
+    since_read: u32,
+    /// From a read that has stalled until one that is not slow.
+    is_stalled: bool,
+    /// The last check since the reads became slow.
+    peers: Option<Peers>,
+    since_new_leader: u32,
+    /// Samples in which entries have waited without a commit.
+    commit_waited: u32,
+    slow_score: u32,
+    is_disk_slow: bool,
+    service: Service,
+    /// Samples since the last return; `None` if there was none.
+    since_return: Option<u32>,
+    /// The wait after the present or the last withdrawal, and what is left of it.
+    relapse_wait: u32,
+    wait_left: u32,
+}
+
+impl Monitor {
+    /// Processes the next sample.
+    pub fn sample(&mut self, sample: Sample) {
+        let last = std::mem::replace(&mut self.last, sample);
+        self.is_busy = sample.last_index != last.last_index;
+        let is_same_leader = sample.leader_changes == last.leader_changes;
+        self.since_new_leader =
+            if is_same_leader { self.since_new_leader.saturating_add(1) } else { 0 };
+        self.since_read = self.since_read.saturating_add(1);
+        self.since_return = self.since_return.map(|samples| samples.saturating_add(1));
+        self.read_waited = self.read_waited.map(|samples| samples.saturating_add(1));
+        self.is_stalled |= self.read_waited >= Some(READ_STALLED);
+        if !self.is_stalled {
+            self.wait_left = self.wait_left.saturating_sub(1);
+        }
+
+        let entries_wait = last.last_index > last.committed && sample.committed == last.committed;
+        let waits = entries_wait && sample.has_leader && is_same_leader;
+        self.commit_waited = if waits { self.commit_waited.saturating_add(1) } else { 0 };
+
+        // A quorum had stored these entries a whole sample ago. This compares the disk with those of
+        // the peers, also of etcd members, and never finds a majority slow.
+        let trails = sample.persisted < last.committed && !sample.is_installing;
+        self.slow_score = if trails {
+            SLOW_SCORE.min(self.slow_score + 1)
+        } else {
+            self.slow_score.saturating_sub(PROMPT_CREDIT)
+        };
+        self.is_disk_slow = self.slow_score >= if self.is_disk_slow { 1 } else { SLOW_SCORE };
+        self.decide();
+    }
+
+    /// Returns whether the caller must begin a read now, and repeat it until it is served.
+    pub fn begins_read(&mut self) -> bool {
+        let has_work = self.is_busy || self.last.has_clients || !self.last.has_leader;
+        let pause = if has_work { READ_PAUSE } else { IDLE_READ_PAUSE };
+        let begins = self.read_waited.is_none() && (self.is_stalled || self.since_read >= pause);
+        if begins {
+            self.read_waited = Some(0);
+            self.since_read = 0;
+        }
+        begins
+    }
+
+    /// The read has been served.
+    pub fn read_served(&mut self) {
+        if self.read_waited.take() < Some(READ_SLOW) {
+            self.is_stalled = false;
+        }
+        self.decide();
+    }
+
+    /// Whether the caller should check the peers, unless a check is running.
+    pub fn wants_peers(&self) -> bool {
+        self.is_stalled || self.read_waited >= Some(READ_SLOW) || self.service.is_withdrawn()
+    }
+
+    /// A check of the peers has ended.
+    pub fn peers_checked(&mut self, peers: Peers) {
+        self.peers = Some(peers);
+        self.decide();
+    }
+
+    /// Whether the member serves its clients.
+    pub fn service(&self) -> Service {
+        self.service
+    }
+
+    /// Whether another voter would be a better leader.
+    pub fn is_slower_than_peers(&self, is_leader: bool) -> bool {
+        // A follower that has caught up must be able to take over at once, as in a rolling restart.
+        self.is_disk_slow || is_leader && self.advice() == Service::Withdrawn
+    }
+
+    /// What is wrong with the progress of this member.
+    pub fn findings(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if self.is_disk_slow {
+            let text = format!(
+                "the log of this member stores entries more than {SAMPLE_INTERVAL:?} after a quorum has stored them"
+            );
+            findings.push(Finding::new(Cause::DiskSlow, text));
+        }
+        if self.is_stalled {
+            findings.extend(self.peers.and_then(|peers| self.stall(peers)));
+        } else if self.service.is_withdrawn() {
+            let text = format!(
+                "this member has stalled again shortly after a return, and stays out of service for {} s more",
+                seconds(self.wait_left + 1)
+            );
+            findings.push(Finding::new(Cause::Unstable, text));
+        }
+        // Only a member that serves reads has the commit index of the cluster.
+        if self.commit_waited >= COMMIT_STALLED && !self.is_stalled {
+            let text = format!(
+                "no write has committed for {} s, although there is a leader and entries wait",
+                seconds(self.commit_waited)
+            );
+            findings.push(Finding::new(Cause::NothingCommits, text));
+        }
+        findings
+    }
+
+    /// The cause of reads that stall.
+    fn stall(&self, peers: Peers) -> Option<Finding> {
+        let stalled = seconds(READ_STALLED);
+        let Peers { voters, serving, silent } = peers;
+        let others = voters.saturating_sub(1);
+        if !self.last.has_leader {
+            if serving > 0 {
+                let text = format!(
+                    "this member has no leader, although {serving} of {others} other voters serve reads"
+                );
+                return Some(Finding::new(Cause::CutOff, text));
+            }
+            if peers.may_suffice() {
+                let text = format!(
+                    "this member has no leader, and {silent} of {others} other voters do not answer"
+                );
+                return Some(Finding::new(Cause::CutOff, text));
+            }
+            let text = format!("no leader has been elected for more than {stalled} s");
+            return Some(Finding::new(Cause::NoQuorum, text));
+        }
+        if self.is_leader_new() && !self.service.is_withdrawn() {
+            return None;
+        }
+        if serving > 0 {
+            let text = format!(
+                "a read has waited for {stalled} s or more at this member, while {serving} of {others} other voters serve theirs"
+            );
+            return Some(Finding::new(Cause::FallsBehind, text));
+        }
+        let text =
+            format!("a read has waited for {stalled} s or more, and no other voter is faster");
+        (silent == 0).then(|| Finding::new(Cause::Overloaded, text))
+    }
+
+    fn is_leader_new(&self) -> bool {
+        self.last.has_leader && self.since_new_leader < NEW_LEADER_GRACE
+    }
+
+    /// What would be best for clients with all endpoints.
+    fn advice(&self) -> Service {
+        let Some(peers) = self.peers.filter(|peers| peers.may_suffice()) else {
+            return Service::Serving;
+        };
+        let was_withdrawn = self.service.is_withdrawn();
+        if !self.is_stalled {
+            let waits = was_withdrawn && self.wait_left > 0 && peers.serving > 0;
+            return if waits { Service::Withdrawn } else { Service::Serving };
+        }
+        if self.is_leader_new() && !was_withdrawn {
+            Service::Serving
+        } else if peers.serving > 0 {
+            Service::Withdrawn
+        } else if !self.last.has_leader {
+            Service::Isolated
+        } else {
+            Service::Serving
+        }
+    }
+
+    fn decide(&mut self) {
+        let next = if self.last.may_withdraw { self.advice() } else { Service::Serving };
+        if next.is_withdrawn() && !self.service.is_withdrawn() {
+            let is_relapse = self.since_return.is_some_and(|samples| samples < RELAPSE_WINDOW);
+            self.relapse_wait =
+                if is_relapse { RELAPSE_WAIT_MAX.min(self.relapse_wait + RELAPSE_WAIT) } else { 0 };
+        }
+        if self.is_stalled {
+            self.wait_left = self.relapse_wait;
+        }
+        if !next.is_withdrawn() && self.service.is_withdrawn() {
+            self.since_return = Some(0);
+        }
+        self.service = next;
+        if !self.wants_peers() {
+            // The next stall must not be judged by what the peers did during this one.
+            self.peers = None;
+        }
+    }
+}
+
+/// Whole seconds in this many samples.
+fn seconds(samples: u32) -> u64 {
+    SAMPLE_INTERVAL.saturating_mul(samples).as_secs()
+}
+
+#[cfg(test)]
+mod tests;

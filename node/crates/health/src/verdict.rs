@@ -1,0 +1,121 @@
+//! The verdict: what is wrong with a member, and whether it serves its clients.
+
+use std::fmt;
+
+use crate::cause::{Cause, Level};
+
+/// One thing that is wrong.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    pub cause: Cause,
+    /// What the member has observed, with its numbers.
+    pub text: String,
+}
+
+impl Finding {
+    /// `text` is a sentence without a capital letter or a full stop.
+    pub fn new(cause: Cause, text: impl Into<String>) -> Finding {
+        Finding { cause, text: text.into() }
+    }
+}
+
+/// The form in `Status`, in the probes and in the log, which [`Cause::of_error`] reads.
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}; {}", self.cause.name(), self.text, self.cause.next_step())
+    }
+}
+
+/// Whether a member accepts the calls that need progress.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Service {
+    #[default]
+    Serving,
+    /// It rejects them, and another member has just served a read.
+    Withdrawn,
+    /// It rejects them, and reaches too few members to see whether those do better.
+    Isolated,
+}
+
+impl Service {
+    /// Whether the member sends its clients to the others.
+    pub fn is_withdrawn(self) -> bool {
+        self != Service::Serving
+    }
+}
+
+/// The health of one member at one moment.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Verdict {
+    /// In the order of [`Cause::ALL`].
+    findings: Vec<Finding>,
+    pub service: Service,
+}
+
+impl Verdict {
+    /// Combines the findings of all sources.
+    pub fn new(mut findings: Vec<Finding>, service: Service) -> Verdict {
+        findings.sort_by_key(|finding| finding.cause);
+        if findings.iter().any(|finding| finding.cause == Cause::DiskHangs) {
+            findings.retain(|finding| finding.cause != Cause::DiskSlow);
+        }
+        Verdict { findings, service }
+    }
+
+    /// The findings, causes before their effects.
+    pub fn findings(&self) -> &[Finding] {
+        &self.findings
+    }
+
+    /// Whether there is a finding with this cause.
+    pub fn has(&self, cause: Cause) -> bool {
+        self.findings.iter().any(|finding| finding.cause == cause)
+    }
+
+    /// Whether a finding has this level or a higher one.
+    pub fn reaches(&self, level: Level) -> bool {
+        self.findings.iter().any(|finding| finding.cause.level() >= level)
+    }
+
+    /// The errors of `Status`. Installers and earlier operators count each error against the member,
+    /// so warnings are not among them. For a lost quorum there is etcd's own error.
+    pub fn errors(&self) -> Vec<String> {
+        let is_error = |finding: &&Finding| {
+            finding.cause.level() >= Level::Degraded && finding.cause != Cause::NoQuorum
+        };
+        self.findings.iter().filter(is_error).map(Finding::to_string).collect()
+    }
+}
+
+/// All findings in one line.
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let texts: Vec<String> = self.findings.iter().map(Finding::to_string).collect();
+        f.write_str(&texts.join(". "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_strict_check_counts_exactly_the_faults_of_the_member_itself() {
+        for &cause in Cause::ALL {
+            let errors = Verdict::new(vec![Finding::new(cause, "seen")], Service::Serving).errors();
+            let is_about_all = matches!(cause, Cause::NoQuorum | Cause::NothingCommits);
+            let is_fault = cause.level() > Level::Warning && !is_about_all;
+            assert_eq!(quorum::Fault::of(&errors, false).is_some(), is_fault, "{cause:?}");
+            assert!(errors.iter().all(|error| Cause::of_error(error) == Some(cause)));
+        }
+    }
+
+    #[test]
+    fn a_cause_comes_before_its_effect_and_a_disk_that_hangs_is_not_also_slow() {
+        let findings = [Cause::FallsBehind, Cause::DiskSlow, Cause::DiskHangs];
+        let findings = findings.map(|cause| Finding::new(cause, "seen"));
+        let verdict = Verdict::new(findings.to_vec(), Service::Withdrawn);
+        let causes: Vec<Cause> = verdict.findings().iter().map(|finding| finding.cause).collect();
+        assert_eq!(causes, [Cause::DiskHangs, Cause::FallsBehind]);
+    }
+}

@@ -1,0 +1,94 @@
+//! How a member that has withdrawn sends its clients to the others; decision 69 compares the ways.
+//!
+//! - A new call is rejected before its handler runs, with an error after which etcd's Go client repeats
+//!   it at its next endpoint. Only here may a write get that error: it has certainly not been executed.
+//! - Open watches end with `Unavailable`, and clients resume them elsewhere.
+//! - Lease renewals go on while they work.
+
+use std::time::Duration;
+
+use health::Service;
+
+use crate::context::Context;
+use crate::status::Status;
+
+/// A member that is isolated or starts delays each rejection by this time. The Go client gives up after
+/// 100 attempts, and these then last longer than the call would have waited here.
+const REJECTION_DELAY: Duration = Duration::from_millis(100);
+
+/// The time for the renewal of a lease at a member that has withdrawn. It needs only the leader.
+const RENEWAL_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// A connection of this age gets GOAWAY with its next rejection. Behind a load balancer, such as a
+/// Service, only a new connection reaches another member; the age limits the handshakes of other clients.
+pub(crate) const CONNECTION_AGE_MAX: Duration = Duration::from_secs(3);
+
+/// What a call does while its member has withdrawn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WhileWithdrawn {
+    /// It is served, because it needs no progress of this member, or concerns this very member.
+    Served,
+    /// It is rejected with a text that explains it; clients repeat such a call after any `Unavailable`.
+    Explained,
+    /// It is rejected with the text after which the Go client repeats even a write.
+    NotExecuted,
+}
+
+/// Decides on a new call at a member that has withdrawn. `admitted` is the result of etcd's checks.
+pub(crate) async fn admit(
+    context: &Context,
+    rule: WhileWithdrawn,
+    admitted: Result<(), api::Error>,
+) -> Result<(), api::Error> {
+    let health = &context.member.health;
+    // A call with `hasleader` still gets `no leader`, unless it is certain to do better elsewhere
+    // and would not be repeated after that error.
+    let error = match rule {
+        WhileWithdrawn::Served => return admitted,
+        WhileWithdrawn::NotExecuted if health.service() == Service::Withdrawn => {
+            api::Error::NotExecuted
+        }
+        WhileWithdrawn::NotExecuted => admitted.clone().map(|()| api::Error::NotExecuted)?,
+        WhileWithdrawn::Explained => admitted.clone().map(|()| api::Error::Withdrawn)?,
+    };
+    if health.service() == Service::Isolated {
+        let mut changes = health.service_changes();
+        let changed = changes.wait_for(|service| *service != Service::Isolated);
+        let _ = tokio::time::timeout(REJECTION_DELAY, changed).await;
+    }
+    if health.service().is_withdrawn() {
+        return Err(error.with_reason(context.member.verdict()));
+    }
+    admitted
+}
+
+/// Returns the error for a call that waits for the start of this member, once others are known to serve.
+pub(crate) async fn during_start(context: &Context) -> api::Error {
+    tokio::time::sleep(REJECTION_DELAY).await;
+    let mut changes = context.member.health.service_changes();
+    let _ = changes.wait_for(|service| *service == Service::Withdrawn).await;
+    api::Error::NotExecuted.with_reason(context.member.verdict())
+}
+
+/// Returns the error for an open stream when this member withdraws.
+pub(crate) async fn begun(context: &Context) -> Status {
+    let mut changes = context.member.health.service_changes();
+    // The context keeps the sender.
+    let _ = changes.wait_for(|service| service.is_withdrawn()).await;
+    api::Error::Withdrawn.with_reason(context.member.verdict()).into()
+}
+
+/// Returns when this member has withdrawn, and a renewal that began with this call has had its time.
+pub(crate) async fn renewal_is_late(context: &Context) -> Status {
+    let began = tokio::time::Instant::now();
+    let status = begun(context).await;
+    tokio::time::sleep_until(began + RENEWAL_TIME_MAX).await;
+    status
+}
+
+/// Whether this is the error of a call that was sent to another member.
+pub(crate) fn is_rejection(status: &Status) -> bool {
+    [api::Error::Withdrawn, api::Error::NotExecuted]
+        .iter()
+        .any(|error| error.text() == status.message)
+}

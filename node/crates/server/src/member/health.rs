@@ -1,0 +1,58 @@
+//! The verdict on this member's health, for probes, `Status`, metrics and peers.
+
+use health::{Cause, Finding, Report, Verdict};
+use metrics::Text;
+
+use crate::member::Member;
+
+impl Member {
+    /// The health of this member now. It waits for nothing.
+    pub fn verdict(&self) -> Verdict {
+        self.verdict_with(self.disks.findings())
+    }
+
+    /// The verdict with the recent events.
+    pub fn health_report(&self) -> Report {
+        Report::new(&self.verdict(), self.health.events())
+    }
+
+    /// The errors of `Status` that etcd does not have. With `tests_disks` it first writes its log
+    /// and its database, so that an idle member notices a disk that hangs.
+    pub async fn own_errors(&self, tests_disks: bool) -> Vec<String> {
+        let disks = if tests_disks { self.disks.test().await } else { self.disks.findings() };
+        if self.lifecycle.is_published() {
+            self.verdict_with(disks).errors()
+        } else {
+            // A member that starts is behind without any fault.
+            disks.iter().map(Finding::to_string).collect()
+        }
+    }
+
+    fn verdict_with(&self, mut disks: Vec<Finding>) -> Verdict {
+        disks.extend(self.health.findings());
+        Verdict::new(disks, self.health.service())
+    }
+
+    pub(super) fn write_health_metrics(&self, text: &mut Text) {
+        let verdict = self.verdict();
+        let series =
+            |cause: &Cause| (format!("cause=\"{}\"", cause.name()), u64::from(verdict.has(*cause)));
+        let causes: Vec<(String, u64)> = Cause::ALL.iter().map(series).collect();
+        text.labelled(
+            "quorate_health_finding",
+            "gauge",
+            "1 while the verdict of this member on its health has this cause, otherwise 0.",
+            &causes,
+        );
+        text.gauge(
+            "quorate_withdrawn",
+            "1 while this member sends its clients to the others, otherwise 0.",
+            u8::from(verdict.service.is_withdrawn()),
+        );
+        text.gauge(
+            "quorate_wal_write_running_seconds",
+            "For how long the running write of the log has not returned; 0 if there is none.",
+            self.wal_metrics.activity.running_for().unwrap_or_default().as_secs_f64(),
+        );
+    }
+}

@@ -1,0 +1,50 @@
+//! Asks the other voters for a linearizable read, to find out whether clients would do better there.
+
+use std::time::Instant;
+
+use futures::future::{join, join_all};
+use health::PEER_CHECK_TIME_MAX;
+use raftpb::MemberId;
+
+use crate::peers::{Peers, with_deadlines};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Answer {
+    Silent,
+    /// Its process is down, or it answers but serves no read.
+    NoBetter,
+    Serving,
+}
+
+impl Peers {
+    /// Checks all other voters at the same time.
+    pub(crate) async fn check_serving(&self) -> health::Peers {
+        let cluster = self.state.get().cluster.get();
+        let others = cluster.voters().filter(|voter| voter.id != self.id);
+        let answers = join_all(others.map(|voter| self.check_voter(voter.id))).await;
+        let count = |wanted: Answer| answers.iter().filter(|answer| **answer == wanted).count();
+        health::Peers {
+            voters: cluster.voters().count(),
+            serving: count(Answer::Serving),
+            silent: count(Answer::Silent),
+        }
+    }
+
+    async fn check_voter(&self, id: MemberId) -> Answer {
+        let now = Instant::now();
+        let mut best = Answer::Silent;
+        for (url, deadline) in with_deadlines(&self.urls(id), now, now + PEER_CHECK_TIME_MAX) {
+            let peer_client = self.peer_client(deadline);
+            let urls = [url];
+            // Every version of etcd and Quorate makes a linearizable read for the first request, and
+            // answers the second without one.
+            let answers = join(peer_client.downgrade_enabled(&urls), peer_client.version(&urls));
+            best = best.max(match answers.await {
+                (Ok(_), _) => return Answer::Serving,
+                (Err(_), Err(error)) if error.is_silence() => Answer::Silent,
+                (Err(_), _) => Answer::NoBetter,
+            });
+        }
+        best
+    }
+}
