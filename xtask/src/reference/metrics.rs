@@ -35,6 +35,7 @@ const LABELS: &[(&str, &str)] = &[
     ("build_info", "version"),
     ("client_http2_limits_reached_total", "limit"),
     ("client_requests_over_limit_total", "limit"),
+    ("health_finding", "cause"),
     ("membership_checks_total", "answer reason forwarded"),
     ("operator_actions_total", "action"),
     ("operator_backup_archive_lag_seconds", "namespace cluster schedule"),

@@ -114,7 +114,7 @@ mod tests {
         assert!(edges_match(&graph(&edges))[0].contains("api uses wal"));
         let wal = edges.iter().position(|(name, _)| *name == "wal").expect("wal is in the list");
         edges[0].1 = &[];
-        edges[wal].1 = &["platform"];
+        edges[wal].1 = &["marks", "platform"];
         assert!(edges_match(&graph(&edges))[0].contains("wal does not use raftpb"));
     }
 }

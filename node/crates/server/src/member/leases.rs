@@ -51,20 +51,23 @@ impl Member {
 
     /// Abandons a request to the leader when another member leads: a leader that is frozen would
     /// not answer before the client has given its lease up.
-    async fn while_leads<T>(
+    fn while_leads<T>(
         &self,
         leader: MemberId,
         request: impl Future<Output = Result<T, api::Error>>,
-    ) -> Result<T, api::Error> {
+    ) -> impl Future<Output = Result<T, api::Error>> {
         let mut leadership = self.progress.leadership();
-        let replaced = leadership.wait_for(|soft| soft.leader.is_some_and(|now| now != leader));
-        tokio::select! {
-            result = request => result,
-            _ = replaced => {
-                mark!("request about a lease follows a change of the leader");
-                Err(api::Error::LeaderChanged)
+        // Boxed, so that the tasks of other calls stay small.
+        Box::pin(async move {
+            let replaced = leadership.wait_for(|soft| soft.leader.is_some_and(|now| now != leader));
+            tokio::select! {
+                result = request => result,
+                _ = replaced => {
+                    mark!("request about a lease follows a change of the leader");
+                    Err(api::Error::LeaderChanged)
+                }
             }
-        }
+        })
     }
 
     /// Renews a lease if this member is the leader. Also answers `/leases` on the peer port.
