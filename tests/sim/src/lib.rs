@@ -36,6 +36,7 @@ mod settings;
 mod subject;
 mod trace;
 mod violation;
+mod withdrawal;
 mod workloads;
 mod world;
 
@@ -75,6 +76,8 @@ pub enum Breakage {
     FalseAlarm,
     /// A member that counts as healthy does not run.
     Stuck,
+    /// A member that is cut off has `--auto-withdraw=false`.
+    NoWithdrawal,
 }
 
 #[derive(Debug, Clone, Copy, Default)]

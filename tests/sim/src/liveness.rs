@@ -44,6 +44,11 @@ pub(crate) async fn run(world: Rc<World>) {
 /// Makes a write that changes nothing and needs no space, and a linearizable read.
 pub(crate) async fn probe(channel: &Channel, machine: MachineId) -> Reply {
     channel.call_as_root(machine, Request::Kv(workloads::delete(KEY, Bytes::new(), false))).await?;
+    read(channel, machine).await
+}
+
+/// Makes a linearizable read with a small response.
+pub(crate) async fn read(channel: &Channel, machine: MachineId) -> Reply {
     let read = Op::RequestRange(workloads::range(KEY, Bytes::new()));
     channel.call_as_root(machine, Request::Kv(read)).await
 }

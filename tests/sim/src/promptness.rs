@@ -52,6 +52,15 @@ impl Stopwatch {
             world.violate("promptness", what);
         }
     }
+
+    /// A member has sent its client away. Only long stalls of threads can add up to a reason.
+    pub(crate) fn check_rejection(&self, world: &World, machine: MachineId) {
+        let is_calm = calm_since_us(world).is_some_and(|us| us <= self.began_us);
+        if is_calm && world.settings.stall_us < PROMPT_US {
+            let what = format!("n{machine} has withdrawn, although nothing is wrong");
+            world.violate("promptness", what);
+        }
+    }
 }
 
 /// Since when the effects of all faults, changes and elections are over.

@@ -9,7 +9,9 @@ use crate::report::{Failure, Report};
 use crate::subject::Subject;
 use crate::violation::Checked;
 use crate::world::World;
-use crate::{MILLISECOND_US, Options, clients, faults, healing, liveness, members, operator};
+use crate::{
+    MILLISECOND_US, Options, clients, faults, healing, liveness, members, operator, withdrawal,
+};
 
 /// Runs one seed.
 ///
@@ -34,6 +36,7 @@ pub fn run(subject: &Rc<Subject>, seed: u64, options: Options) -> Result<Report,
     faults::start(&world);
     world.spawn(operator::run(world.clone()));
     world.spawn(liveness::run(world.clone()));
+    world.spawn(withdrawal::run(world.clone()));
     world.spawn(healing::run(world.clone()));
     let result = alternate(&world);
 

@@ -120,6 +120,9 @@ impl Settings {
             settings.quota_bytes = None;
             settings.think_us = SECOND_US / 4;
         }
+        if breakage == Breakage::NoWithdrawal {
+            settings.flags.push(("auto-withdraw", "false"));
+        }
         settings
     }
 }

@@ -49,6 +49,7 @@ fn deliberate_faults_violate_their_properties() {
     detects(Breakage::ChangedRecord, &["hashes"], &["records", "alarms", "log", "serializability"]);
     detects(Breakage::FalseAlarm, &["alarms"], &[]);
     detects(Breakage::Stuck, &["liveness"], &[]);
+    detects(Breakage::NoWithdrawal, &["withdrawal"], &[]);
 }
 
 fn subject() -> Rc<Subject> {

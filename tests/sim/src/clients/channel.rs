@@ -61,8 +61,12 @@ impl Channel {
             Ok(response) => world.line(format_args!("call {number} gets {response}")),
             Err(error) => world.line(format_args!("call {number} gets {error:?}")),
         }
-        if let (Some(stopwatch), Request::Kv(_), Ok(_)) = (stopwatch, &request, &reply) {
-            stopwatch.check(world, machine, &request);
+        match (stopwatch, &request, &reply) {
+            (Some(stopwatch), Request::Kv(_), Ok(_)) => stopwatch.check(world, machine, &request),
+            (Some(stopwatch), _, Err(Error::Withdrawn | Error::NotExecuted)) => {
+                stopwatch.check_rejection(world, machine);
+            }
+            _ => {}
         }
         self.count(machine, &request, &reply);
         world.observe(Observation::Reply(number, reply.clone()));

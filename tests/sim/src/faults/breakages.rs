@@ -7,7 +7,7 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use bytes::Bytes;
 
-use super::conditions::impose;
+use super::conditions::{impose, isolate};
 use super::crashes::{Crash, crash};
 use crate::calls::Request;
 use crate::clients::{self, Channel};
@@ -53,6 +53,7 @@ pub(super) async fn run(world: Rc<World>) {
             let effects = vec![Effect::Pause(1), Effect::Pause(2)];
             impose(&world, Vec::new(), effects, FAULTS_TO_US).await;
         }
+        Breakage::NoWithdrawal => isolate(&world, 1, FAULTS_TO_US).await,
         _ => {}
     }
 }

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use api::Code;
 use api::etcdserverpb::request_op::Request as Op;
+use api::{Code, Error};
 use bytes::Bytes;
 
 use crate::calls::{Reply, Request};
@@ -22,7 +22,9 @@ pub(super) struct Rejections {
 impl Rejections {
     /// Called when a client receives a reply.
     pub(super) fn check(&mut self, request: &Request, reply: &Reply) -> Checked {
-        if reply.as_ref().is_err_and(|error| error.code() != Code::Unavailable) {
+        let is_rejection =
+            |error: &Error| error.code() != Code::Unavailable || *error == Error::NotExecuted;
+        if reply.as_ref().is_err_and(is_rejection) {
             self.rejected.extend(value_of(request).cloned());
         }
         self.check_request(request)
