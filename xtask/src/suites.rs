@@ -88,7 +88,7 @@ const SUITES: &[Suite] = &[
         tier: Tier::Core,
         budget_s: 100,
         packages: Packages::Modules(&[
-            ("e2e", &["membership::", "start::", "explain::", "recover::"]),
+            ("e2e", &["membership::", "start::", "explain::", "recover::", "sick_members::"]),
             ("robustness", &["walks::"]),
         ]),
         needs: &["etcd"],

@@ -40,6 +40,7 @@ mod profiles;
 mod proxies;
 mod recover;
 mod released;
+mod sick_members;
 mod size;
 mod slow_disk;
 mod spans;

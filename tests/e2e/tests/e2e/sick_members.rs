@@ -1,0 +1,248 @@
+//! Members that are half alive: their verdict, what their clients get, and the leases of the others.
+//! `make bench-faults` has the same with etcd's Go client, and with faults of the network.
+
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb as pb;
+use api::etcdserverpb::lease_client::LeaseClient;
+use api::etcdserverpb::watch_client::WatchClient;
+use api::health::health_check_response::ServingStatus;
+use api::health::{HealthCheckRequest, HealthCheckResponse};
+use futures::StreamExt as _;
+use pb::watch_request::RequestUnion;
+use testkit::{Cluster, Kind, Member, Spec, eventually, metric, report_skipped_test};
+use tonic::{Code, Streaming};
+
+use crate::api::wire::http1;
+use crate::leases::move_leader;
+use crate::load::{Load, client, runtime};
+use crate::slow_disk::SyncDelay;
+use crate::watches::channel;
+
+const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
+
+const HANGS: Duration = Duration::from_secs(3600);
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Starts members, those of Quorate with a delay for the syncs of their logs. The first one leads.
+fn start(spec: &Spec) -> Option<(Cluster, Vec<SyncDelay>)> {
+    let mut cluster = Cluster::prepare(spec)?;
+    let dir = cluster.dir().to_owned();
+    let delays = cluster.members.iter_mut().map(|member| SyncDelay::of(member, ".wal", &dir));
+    let delays = delays.collect();
+    cluster.start_all();
+    move_leader(&cluster, 0);
+    Some((cluster, delays))
+}
+
+fn wait_for_metric(member: &Member, name: &str, value: f64) {
+    eventually(name, TIMEOUT, || {
+        let seen = metric(&member.endpoint(), name);
+        if seen == value { Ok(()) } else { Err(format!("{seen}\n{}", member.log_text())) }
+    });
+}
+
+fn wait_for_finding(member: &Member, cause: &str) {
+    wait_for_metric(member, &format!("quorate_health_finding{{cause=\"{cause}\"}}"), 1.0);
+}
+
+fn has_ever_withdrawn(member: &Member) -> bool {
+    member.log_text().contains("sends its clients to the others")
+}
+
+fn assert_probe(member: &Member, path: &str, status: u16, text: &str) {
+    let response = http1(&member.endpoint(), "GET", path);
+    assert!(response.contains(&status.to_string()) && response.contains(text), "{response}");
+}
+
+fn grpc_health(member: &Member) -> ServingStatus {
+    let response: HealthCheckResponse = runtime().block_on(async {
+        let mut connection =
+            client::Connection::open(&member.endpoint()).await.expect("it listens");
+        let request = HealthCheckRequest::default();
+        connection.unary("/grpc.health.v1.Health/Check", &request).await.expect("it answers")
+    });
+    response.status()
+}
+
+fn put(member: &Member, key: &'static str) -> Result<(), tonic::Status> {
+    let request = pb::PutRequest { key: key.into(), value: "v".into(), ..Default::default() };
+    runtime().block_on(client(&[member.endpoint()]).put(request)).map(drop)
+}
+
+fn count(member: &Member, key: &'static str, serializable: bool) -> Result<i64, tonic::Status> {
+    let request = pb::RangeRequest { key: key.into(), serializable, ..Default::default() };
+    let response = runtime().block_on(client(&[member.endpoint()]).range(request))?;
+    Ok(response.into_inner().count)
+}
+
+fn grant(member: &Member, ttl: i64) -> i64 {
+    let mut leases = LeaseClient::new(channel(&member.endpoint()));
+    let granted = runtime().block_on(leases.lease_grant(pb::LeaseGrantRequest { ttl, id: 0 }));
+    granted.expect("the lease is granted").into_inner().id
+}
+
+/// Returns the new TTL, which is 0 if the lease has expired.
+fn renew(member: &Member, id: i64) -> Result<i64, tonic::Status> {
+    let mut leases = LeaseClient::new(channel(&member.endpoint()));
+    runtime().block_on(async {
+        let requests = futures::stream::iter([pb::LeaseKeepAliveRequest { id }]);
+        let mut responses = leases.lease_keep_alive(requests).await?.into_inner();
+        Ok(responses.message().await?.expect("a response").ttl)
+    })
+}
+
+fn watch(member: &Member) -> Streaming<pb::WatchResponse> {
+    let create = pb::WatchCreateRequest { key: "watched".into(), ..Default::default() };
+    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let requests = futures::stream::iter([request]).chain(futures::stream::pending());
+    let mut watches = WatchClient::new(channel(&member.endpoint()));
+    runtime().block_on(async {
+        let mut responses = watches.watch(requests).await.expect("it opens").into_inner();
+        responses.message().await.expect("the watch is created");
+        responses
+    })
+}
+
+/// Its peers are etcd, which knows nothing of verdicts.
+#[test]
+fn a_member_whose_disk_hangs_sends_its_clients_away_and_returns() {
+    let spec = Spec { kinds: vec![Kind::Etcd, Kind::Quorate, Kind::Etcd], flags: Vec::new() };
+    let Some((cluster, delays)) = start(&spec) else {
+        return report_skipped_test("withdrawal", MISSING);
+    };
+    let healthy = &cluster.members[0];
+    let sick = &cluster.members[1];
+    put(sick, "before").expect("it serves");
+    let lease = grant(sick, 300);
+    assert_eq!(renew(sick, lease).expect("it serves"), 300);
+    let mut events = watch(sick);
+
+    delays[1].set(HANGS);
+    put(healthy, "watched").expect("the others are a quorum");
+    let ended = runtime().block_on(async { tokio::time::timeout(TIMEOUT, events.message()).await });
+    assert_eq!(ended.expect("the stream ends").expect_err("no event").code(), Code::Unavailable);
+    wait_for_finding(sick, "DiskHangs");
+
+    let rejected = put(sick, "rejected").expect_err("it has withdrawn");
+    assert_eq!(rejected.code(), Code::Unavailable);
+    assert_eq!(rejected.message(), api::Error::NotExecuted.text());
+    let rejected = count(sick, "before", false).expect_err("it has withdrawn");
+    assert_eq!(rejected.message(), api::Error::Withdrawn.text());
+    assert_probe(sick, "/health", 503, "DiskHangs");
+    assert_probe(sick, "/readyz", 503, "DiskHangs");
+    assert_probe(sick, "/livez", 200, "ok");
+    assert_eq!(grpc_health(sick), ServingStatus::NotServing);
+
+    // What a client with only this endpoint keeps.
+    assert_eq!(count(sick, "before", true).expect("a serializable read"), 1);
+    eventually("a renewal", TIMEOUT, || renew(sick, lease).map_err(|error| error.to_string()));
+    let status = sick.etcdctl().json(&["endpoint", "status"]);
+    let error = status[0]["Status"]["errors"][0].as_str().unwrap_or_default();
+    assert!(error.starts_with("DiskHangs: ") && error.contains("replace the disk"), "{status}");
+
+    delays[1].set(Duration::ZERO);
+    wait_for_metric(sick, "quorate_withdrawn", 0.0);
+    put(sick, "after").expect("it has returned");
+    assert_eq!(count(sick, "rejected", false).expect("it has returned"), 0);
+    assert_probe(sick, "/readyz", 200, "ok");
+    assert_eq!(grpc_health(sick), ServingStatus::Serving);
+}
+
+#[test]
+fn while_all_disks_hang_no_member_withdraws_and_reads_and_leases_go_on() {
+    let Some((cluster, delays)) = start(&Spec::of(Kind::Quorate, 3)) else {
+        return report_skipped_test("storage_outage", MISSING);
+    };
+    let lease = grant(&cluster.members[0], 300);
+    for member in &cluster.members {
+        put(member, "before").expect("it serves");
+    }
+    delays.iter().for_each(|delay| delay.set(HANGS));
+    let load = Load::start(&cluster.endpoints(), "load", 3);
+    for member in &cluster.members {
+        wait_for_finding(member, "NothingCommits");
+        assert_probe(member, "/health", 503, "DiskHangs");
+        assert_probe(member, "/readyz", 503, "NothingCommits");
+        assert_probe(member, "/livez", 200, "ok");
+        assert_eq!(count(member, "before", false).expect("a linearizable read"), 1);
+        assert_eq!(renew(member, lease).expect("a renewal"), 300);
+        assert!(!has_ever_withdrawn(member), "{}", member.log_text());
+    }
+    delays.iter().for_each(|delay| delay.set(Duration::ZERO));
+    load.finish();
+    for member in &cluster.members {
+        wait_for_metric(member, "quorate_health_finding{cause=\"NothingCommits\"}", 0.0);
+    }
+}
+
+#[test]
+fn without_auto_withdraw_a_sick_member_has_a_verdict_and_keeps_its_clients() {
+    let spec = Spec::of(Kind::Quorate, 3).flag("--auto-withdraw=false");
+    let Some((cluster, delays)) = start(&spec) else {
+        return report_skipped_test("no_withdrawal", MISSING);
+    };
+    let sick = &cluster.members[1];
+    let mut events = watch(sick);
+    delays[1].set(HANGS);
+    put(&cluster.members[0], "watched").expect("the others are a quorum");
+    wait_for_finding(sick, "FallsBehind");
+    assert_probe(sick, "/readyz", 503, "DiskHangs");
+    delays[1].set(Duration::ZERO);
+    let response = runtime().block_on(events.message()).expect("the stream is open");
+    assert_eq!(response.expect("an event").events.len(), 1);
+    assert!(!has_ever_withdrawn(sick));
+}
+
+/// It still applies entries, and answers reads within the time of a stall.
+#[test]
+fn a_leader_that_alone_is_slow_hands_over_once() {
+    let Some((cluster, delays)) = start(&Spec::of(Kind::Quorate, 3)) else {
+        return report_skipped_test("slow_leader_hands_over", MISSING);
+    };
+    let healthy = cluster.members[1].endpoint();
+    let changes = || metric(&healthy, "etcd_server_leader_changes_seen_total");
+    put(&cluster.members[1], "before").expect("it serves");
+    let before = changes();
+    delays[0].set(Duration::from_millis(1200));
+    let load = Load::start(&cluster.endpoints()[1..], "load", 1);
+    wait_for_finding(&cluster.members[0], "DiskSlow");
+    wait_for_metric(&cluster.members[0], "etcd_server_is_leader", 0.0);
+    load.writers.wait_for_more(100, TIMEOUT);
+    assert_eq!(changes(), before + 1.0);
+    delays[0].set(Duration::ZERO);
+    load.finish();
+}
+
+#[test]
+fn a_renewal_that_waits_for_a_frozen_leader_follows_the_new_one() {
+    let Some((cluster, _)) = start(&Spec::of(Kind::Quorate, 3)) else {
+        return report_skipped_test("frozen_leader", MISSING);
+    };
+    let follower = &cluster.members[1];
+    let lease = grant(follower, 10);
+    assert_eq!(renew(follower, lease).expect("it serves"), 10);
+    cluster.members[0].pause();
+    let began = Instant::now();
+    let renewed = renew(follower, lease);
+    let took = began.elapsed();
+    cluster.members[0].resume();
+    assert_eq!(renewed.expect("the new leader renews it"), 10);
+    // A Go client renews after a third of the TTL, and gives up at its end.
+    assert!(took < Duration::from_millis(6600), "{took:?}");
+}
+
+/// With one member, no election extends the lease.
+#[test]
+fn a_pause_of_the_whole_cluster_does_not_count_against_a_lease() {
+    let Some(cluster) = Cluster::start(&Spec::of(Kind::Quorate, 1)) else {
+        return report_skipped_test("paused_cluster", MISSING);
+    };
+    let member = &cluster.members[0];
+    let lease = grant(member, 4);
+    member.pause();
+    // The length of the fault.
+    std::thread::sleep(Duration::from_secs(5));
+    member.resume();
+    assert_eq!(renew(member, lease).expect("it serves"), 4);
+}
