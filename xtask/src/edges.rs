@@ -112,7 +112,7 @@ pub(crate) const CRATES: &[Crate] = &[
     ),
     normal(
         "explain",
-        &["api", "cli", "client", "connect", "offline", "platform", "quorum", "usage"],
+        &["api", "cli", "client", "connect", "health", "offline", "platform", "quorum", "usage"],
     ),
     normal(
         "top",

@@ -4,7 +4,8 @@
 use connect::{Cause, Failure};
 use serde_json::{Value, json};
 
-use crate::findings::{self, Finding, Severity};
+use crate::finding::{Finding, Severity};
+use crate::findings;
 use crate::format::{bytes, columns};
 use crate::glimpse::Glimpse;
 use crate::poll::Unanswered;
@@ -20,6 +21,7 @@ pub(crate) struct Access {
 
 /// Corrects a report in which these endpoints count as dead.
 pub(crate) fn amend(report: &mut Report, access: Access) {
+    report.unanswered.clone_from(&access.unanswered);
     let is_unlisted = |error: &Unanswered| {
         let mut unlisted = report.unlisted.iter();
         unlisted.any(|(endpoint, _)| *endpoint == error.failure.endpoint)
@@ -58,6 +60,7 @@ pub(crate) fn amend(report: &mut Report, access: Access) {
         findings.push(Finding {
             severity: Severity::Note,
             code: "not_root",
+            cause: None,
             member: None,
             message: "the user does not have the role root; the report is complete, except for the largest prefixes of a full database".to_owned(),
             remedy: "for those, and for changes of the membership, use a user with the role root".to_owned(),
@@ -150,6 +153,7 @@ fn no_leader(restricted: &[Unanswered]) -> Option<Finding> {
     (!has_leader).then(|| Finding {
         severity: Severity::Critical,
         code: "no_leader_in_metrics",
+        cause: None,
         member: None,
         message: "according to their metrics, none of the members that answer has a leader; writes and logins are impossible there".to_owned(),
         remedy: "name all members in --endpoints, and start those that do not answer; if a majority runs, check whether they reach each other's peer URLs".to_owned(),
@@ -194,7 +198,7 @@ fn finding(cause: Cause, message: String) -> Finding {
     if remedy.contains("--user") {
         remedy += "; in the kubectl plugin, --user is called --login";
     }
-    Finding { severity: Severity::Warning, code, member: None, message, remedy }
+    Finding::new(Severity::Warning, code, None, message, remedy)
 }
 
 #[cfg(test)]
@@ -229,8 +233,7 @@ mod tests {
                 endpoint: endpoint.to_owned(),
                 answer: Err(failure.reason()),
             });
-            let glimpse = None;
-            access.unanswered.push(Unanswered { failure, glimpse });
+            access.unanswered.push(Unanswered { failure, glimpse: None, silence: None });
         }
         let mut report = report(&observed);
         amend(&mut report, access);

@@ -2,10 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use health::Cause;
 use quorum::{Fault, Health, UnhealthyReason};
 
+use crate::finding::{Finding, Severity};
 use crate::observed::{Disk, Found, Stopped};
 use crate::report::{Cluster, Member, Report};
+use crate::silence::Silence;
+use crate::verdict;
 
 /// From this lag on a member is reported as behind. A leader whose own applied index lags by this
 /// many entries rejects writes (etcd's `maxGapBetweenApplyAndCommitIndex`).
@@ -17,48 +21,6 @@ const READY_TENTHS: u64 = 9;
 
 /// From this part of its quota on, the size of a database is reported.
 const QUOTA_PERCENT: i64 = 80;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Severity {
-    /// The cluster does not serve, or needs immediate action.
-    Critical,
-    /// The cluster serves, but something is broken.
-    Warning,
-    /// Not a problem, but useful to know.
-    Note,
-}
-
-impl Severity {
-    pub(crate) fn word(self) -> &'static str {
-        match self {
-            Severity::Critical => "critical",
-            Severity::Warning => "warning",
-            Severity::Note => "note",
-        }
-    }
-}
-
-/// One problem and its remedy.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Finding {
-    pub(crate) severity: Severity,
-    /// A stable identifier for programs.
-    pub(crate) code: &'static str,
-    /// The member concerned, if it is a single one.
-    pub(crate) member: Option<u64>,
-    pub(crate) message: String,
-    pub(crate) remedy: String,
-}
-
-fn finding(
-    severity: Severity,
-    code: &'static str,
-    member: Option<u64>,
-    message: String,
-    remedy: impl Into<String>,
-) -> Finding {
-    Finding { severity, code, member, message, remedy: remedy.into() }
-}
 
 /// All findings of a report, the most severe first.
 pub(crate) fn of(report: &Report) -> Vec<Finding> {
@@ -73,7 +35,7 @@ pub(crate) fn of(report: &Report) -> Vec<Finding> {
                 format!("{:x} ({})", cluster.id, endpoints.join(", "))
             })
             .collect();
-        findings.push(finding(
+        findings.push(Finding::new(
             Severity::Critical,
             "clusters_differ",
             None,
@@ -81,29 +43,11 @@ pub(crate) fn of(report: &Report) -> Vec<Finding> {
             "configure clients with the endpoints of one cluster only; if the members should form one cluster, some were started with a different --initial-cluster or --initial-cluster-token",
         ));
     }
+    of_metrics(report, &mut findings);
     for cluster in &report.clusters {
-        of_cluster(cluster, &mut findings);
+        of_cluster(cluster, report, &mut findings);
     }
-    for (endpoint, error) in &report.unlisted {
-        findings.push(finding(
-            Severity::Warning,
-            "endpoint_unreachable",
-            None,
-            format!(
-                "endpoint {endpoint} does not answer ({error}), and no member list contains it"
-            ),
-            "check whether a member should listen there, and check the port and the firewall",
-        ));
-    }
-    if report.clusters.is_empty() && !report.unlisted.is_empty() {
-        findings.push(finding(
-            Severity::Critical,
-            "no_answer",
-            None,
-            "no endpoint answers, so the state of the cluster is unknown".to_owned(),
-            "start the members, or inspect the data directory of a stopped member with --data-dir",
-        ));
-    }
+    of_unlisted(report, &mut findings);
     for disk in &report.disks {
         of_disk(disk, report, &mut findings);
     }
@@ -111,10 +55,57 @@ pub(crate) fn of(report: &Report) -> Vec<Finding> {
     findings
 }
 
-fn of_cluster(cluster: &Cluster, findings: &mut Vec<Finding>) {
+/// The verdicts of the members that have returned their metrics, but no status.
+fn of_metrics(report: &Report, findings: &mut Vec<Finding>) {
+    let answers = report.clusters.iter().flat_map(Cluster::answers);
+    let mut seen: BTreeSet<u64> = answers.map(|(member, _)| member.listed.id).collect();
+    for error in &report.unanswered {
+        if let Some(glimpse) = error.glimpse.as_ref().filter(|glimpse| seen.insert(glimpse.member))
+        {
+            let name = format!("{} ({:x})", error.failure.endpoint, glimpse.member);
+            findings.extend(verdict::of_glimpse(&name, glimpse));
+        }
+    }
+}
+
+fn of_unlisted(report: &Report, findings: &mut Vec<Finding>) {
+    for (endpoint, error) in &report.unlisted {
+        let silence = report.silence(endpoint);
+        let evidence = evidence(silence);
+        let remedy = silence.filter(|silence| *silence != Silence::Down).map_or(
+            "check whether a member should listen there, and check the port and the firewall",
+            Silence::next_step,
+        );
+        let message = format!(
+            "endpoint {endpoint} does not answer ({error}), and no member list contains it{evidence}"
+        );
+        let finding =
+            Finding::new(Severity::Warning, "endpoint_unreachable", None, message, remedy);
+        findings.push(finding.because(silence.map(Silence::name)));
+    }
+    if report.clusters.is_empty() && !report.unlisted.is_empty() {
+        let mut silences = report.unlisted.iter().map(|(endpoint, _)| report.silence(endpoint));
+        let first = silences.next().flatten();
+        let common = first.filter(|_| silences.all(|other| other == first));
+        let remedy = common.filter(|silence| *silence != Silence::Down).map_or(
+            "start the members, or inspect the data directory of a stopped member with --data-dir",
+            Silence::next_step,
+        );
+        let message = "no endpoint answers, so the state of the cluster is unknown".to_owned();
+        let finding = Finding::new(Severity::Critical, "no_answer", None, message, remedy);
+        findings.push(finding.because(common.map(Silence::name)));
+    }
+}
+
+/// The end of a message about an endpoint without an answer.
+fn evidence(silence: Option<Silence>) -> String {
+    silence.map_or(String::new(), |silence| format!("; {}: {}", silence.name(), silence.text()))
+}
+
+fn of_cluster(cluster: &Cluster, report: &Report, findings: &mut Vec<Finding>) {
     quorum_of(cluster, findings);
     for member in &cluster.members {
-        of_member(cluster, member, findings);
+        of_member(cluster, member, report.silence_of(member), findings);
     }
     agreement(cluster, findings);
     let largest = cluster.answers().find_map(|(_, answer)| answer.largest_prefixes.as_ref());
@@ -140,7 +131,7 @@ fn of_cluster(cluster: &Cluster, findings: &mut Vec<Finding>) {
             "CORRUPT" => "alarm_corrupt",
             _ => "alarm",
         };
-        findings.push(finding(Severity::Critical, code, Some(alarm.member), message, remedy));
+        findings.push(Finding::new(Severity::Critical, code, Some(alarm.member), message, remedy));
     }
 }
 
@@ -148,34 +139,21 @@ fn quorum_of(cluster: &Cluster, findings: &mut Vec<Finding>) {
     let voters = cluster.quorum.voters;
     let healthy = cluster.quorum.healthy.len();
     let need = cluster.quorum.need();
-    let faulty = cluster.faulty_voters;
-    if healthy < need && healthy + faulty >= need {
-        findings.push(finding(
-            Severity::Critical,
-            "no_quorum",
-            None,
-            format!("there is no quorum: {healthy} of {voters} voters are healthy, {need} are needed, and {faulty} more cannot store entries; writes have stopped or will stop"),
-            "repair the disks of these members or free space on them, and restart no other member until then",
-        ));
-    } else if healthy < need {
-        let missing = need - healthy;
-        findings.push(finding(
-            Severity::Critical,
-            "no_quorum",
-            None,
-            format!("there is no quorum: {healthy} of {voters} voters are healthy, {need} are needed; writes and membership changes are impossible"),
-            format!("start {missing} more of the members that do not answer; only if {} permanently, turn the disk with the longest log into a cluster of one: `quorate util recover --data-dir DIR`", if missing == 1 { "its disk is lost".to_owned() } else { format!("{missing} disks are lost") }),
-        ));
-    } else if !cluster.can_commit {
-        findings.push(finding(
+    let mut verdicts = cluster.answers().flat_map(|(_, answer)| answer.verdict());
+    let stall = verdicts.find(|found| found.cause == Cause::NothingCommits.name());
+    if healthy < need {
+        findings.push(no_quorum(cluster));
+    } else if !cluster.has_leader {
+        let is_lasting = cluster.answers().any(|(_, answer)| answer.reports(Cause::NoQuorum));
+        findings.push(Finding::new(
             Severity::Critical,
             "no_leader",
             None,
             format!("there is no leader, although {healthy} of {voters} voters answer and {need} are enough"),
             "an election may be in progress: run this command again in a few seconds; if there is still no leader, check whether the members reach each other's peer URLs",
-        ));
+        ).because(is_lasting.then(|| Cause::NoQuorum.name())));
     } else if cluster.failures_tolerated == 0 && voters > 2 {
-        findings.push(finding(
+        findings.push(Finding::new(
             Severity::Warning,
             "no_margin",
             None,
@@ -185,8 +163,14 @@ fn quorum_of(cluster: &Cluster, findings: &mut Vec<Finding>) {
             "restore or replace the voters that are not healthy, and restart no other member until then",
         ));
     }
+    if let Some(stall) = stall {
+        let message = format!("{}: {}", stall.cause, stall.text);
+        let finding =
+            Finding::new(Severity::Critical, "nothing_commits", None, message, stall.next_step);
+        findings.push(finding.because(Some(stall.cause)));
+    }
     if voters.is_multiple_of(2) && voters > 0 {
-        findings.push(finding(
+        findings.push(Finding::new(
             Severity::Note,
             "even_voters",
             None,
@@ -196,12 +180,55 @@ fn quorum_of(cluster: &Cluster, findings: &mut Vec<Finding>) {
     }
 }
 
-fn of_member(cluster: &Cluster, member: &Member, findings: &mut Vec<Finding>) {
+fn no_quorum(cluster: &Cluster) -> Finding {
+    let voters = cluster.quorum.voters;
+    let healthy = cluster.quorum.healthy.len();
+    let need = cluster.quorum.need();
+    let faulty = cluster.faulty_voters;
+    let cut_off = cluster.cut_off_voters;
+    let (consequence, remedy) = if healthy + cut_off >= need {
+        (
+            format!(", and {cut_off} more answer this machine, but are cut off from the others"),
+            "check the network and the firewall between the peer URLs, and restart no member"
+                .to_owned(),
+        )
+    } else if healthy + faulty >= need {
+        (
+            format!(", and {faulty} more cannot store entries; writes have stopped or will stop"),
+            "repair these members as their findings describe, and restart no other member until then".to_owned(),
+        )
+    } else {
+        let missing = need - healthy - cut_off;
+        let lost = if missing == 1 {
+            "its disk is lost".to_owned()
+        } else {
+            format!("{missing} disks are lost")
+        };
+        (
+            "; writes and membership changes are impossible".to_owned(),
+            format!(
+                "start {missing} more of the members that do not answer; only if {lost} permanently, turn the disk with the longest log into a cluster of one: `quorate util recover --data-dir DIR`"
+            ),
+        )
+    };
+    let message = format!(
+        "there is no quorum: {healthy} of {voters} voters are healthy, {need} are needed{consequence}"
+    );
+    Finding::new(Severity::Critical, "no_quorum", None, message, remedy)
+        .because(Some(Cause::NoQuorum.name()))
+}
+
+fn of_member(
+    cluster: &Cluster,
+    member: &Member,
+    silence: Option<Silence>,
+    findings: &mut Vec<Finding>,
+) {
     let id = Some(member.listed.id);
     let name = cluster.name(member.listed.id);
     for (endpoint, error) in &member.failures {
         if member.answer.is_some() {
-            findings.push(finding(
+            findings.push(Finding::new(
                 Severity::Note,
                 "endpoint_unreachable",
                 id,
@@ -210,8 +237,11 @@ fn of_member(cluster: &Cluster, member: &Member, findings: &mut Vec<Finding>) {
             ));
         }
     }
+    if let Some(answer) = &member.answer {
+        findings.extend(verdict::of_answer(&name, answer));
+    }
     match (&member.answer, member.health) {
-        (None, Health::Unhealthy(UnhealthyReason::NotStarted)) => findings.push(finding(
+        (None, Health::Unhealthy(UnhealthyReason::NotStarted)) => findings.push(Finding::new(
             Severity::Warning,
             "member_not_started",
             id,
@@ -225,46 +255,37 @@ fn of_member(cluster: &Cluster, member: &Member, findings: &mut Vec<Finding>) {
                 .map(|(endpoint, error)| format!("{endpoint}: {error}"))
                 .collect();
             let tried = if tried.is_empty() { "it has no client URL".to_owned() } else { tried.join("; ") };
-            findings.push(finding(
+            findings.push(Finding::new(
                 Severity::Warning,
                 "member_unreachable",
                 id,
-                format!("{name} does not answer ({tried})"),
-                "check whether its process runs and read the end of its log; if it runs, check the network from this machine to it",
-            ));
+                format!("{name} does not answer ({tried}){}", evidence(silence)),
+                silence.map_or("check whether its process runs and read the end of its log; if it runs, check the network from this machine to it", Silence::next_step),
+            ).because(silence.map(Silence::name)));
         }
-        (Some(_), Health::Unhealthy(UnhealthyReason::Fault(fault @ Fault::Log))) => findings.push(finding(
+        (Some(_), Health::Unhealthy(UnhealthyReason::Fault(fault @ Fault::Log))) => findings.push(Finding::new(
             Severity::Warning,
             "member_stalled",
             id,
             format!("{name} is behind the other members, and {fault}"),
             "check its disk, and whether large packets from the leader reach it; if it receives a snapshot or runs a defragmentation, wait",
-        )),
-        // Its errors follow.
+        ).because(Some("LogStalled"))),
+        // Its verdict has the cause.
         (Some(_), Health::Unhealthy(UnhealthyReason::Fault(_))) => {}
-        (Some(_), Health::Unhealthy(reason)) => findings.push(finding(
+        (Some(_), Health::Unhealthy(reason)) => findings.push(Finding::new(
             Severity::Warning,
             "member_disconnected",
             id,
             format!("{name} answers this machine, but from the leader's view it {reason}"),
             "check its log, and whether it and the other members reach each other's peer URLs",
-        )),
+        ).because(Some("Disconnected"))),
         (Some(_), Health::Healthy) => {}
     }
     let Some(answer) = &member.answer else { return };
-    for error in &answer.errors {
-        findings.push(finding(
-            Severity::Warning,
-            "member_error",
-            id,
-            format!("{name} reports: {error}"),
-            "check its disk and its log: free space or repair the disk, or replace the member",
-        ));
-    }
     let behind = member.behind.unwrap_or(0);
     let furthest = answer.applied + behind;
     if member.listed.is_learner && answer.applied * 10 < furthest * READY_TENTHS {
-        findings.push(finding(
+        findings.push(Finding::new(
             Severity::Warning,
             "learner_behind",
             id,
@@ -272,7 +293,7 @@ fn of_member(cluster: &Cluster, member: &Member, findings: &mut Vec<Finding>) {
             "wait; if the lag does not shrink, check the leader's log for replication errors and the learner's log for a full disk",
         ));
     } else if behind >= BEHIND_ENTRIES {
-        findings.push(finding(
+        findings.push(Finding::new(
             Severity::Warning,
             "member_behind",
             id,
@@ -280,7 +301,7 @@ fn of_member(cluster: &Cluster, member: &Member, findings: &mut Vec<Finding>) {
             "check its disk and CPU load; until it has caught up, its serializable reads return old data",
         ));
     } else if member.listed.is_learner && member.health == Health::Healthy {
-        findings.push(finding(
+        findings.push(Finding::new(
             Severity::Note,
             "learner_ready",
             id,
@@ -294,7 +315,7 @@ fn of_member(cluster: &Cluster, member: &Member, findings: &mut Vec<Finding>) {
     if answer.quota_bytes > 0
         && answer.database_bytes / 100 * 100 >= answer.quota_bytes / 100 * QUOTA_PERCENT
     {
-        findings.push(finding(
+        findings.push(Finding::new(
             Severity::Warning,
             "space_low",
             id,
@@ -310,7 +331,7 @@ fn of_member(cluster: &Cluster, member: &Member, findings: &mut Vec<Finding>) {
             minutes @ ..120 => format!("{minutes} min"),
             minutes => format!("{} hours", minutes / 60),
         };
-        findings.push(finding(
+        findings.push(Finding::new(
             Severity::Warning,
             "history_grows",
             id,
@@ -331,7 +352,7 @@ fn agreement(cluster: &Cluster, findings: &mut Vec<Finding>) {
         };
         let others = cluster.lists[1..].iter();
         let others: Vec<String> = others.map(|(ids, _)| names(ids)).collect();
-        findings.push(finding(
+        findings.push(Finding::new(
             Severity::Warning,
             "memberships_differ",
             None,
@@ -358,7 +379,7 @@ fn agreement(cluster: &Cluster, findings: &mut Vec<Finding>) {
                 )
             })
             .collect();
-        findings.push(finding(
+        findings.push(Finding::new(
             Severity::Warning,
             "leaders_differ",
             None,
@@ -369,7 +390,7 @@ fn agreement(cluster: &Cluster, findings: &mut Vec<Finding>) {
     let listed: BTreeSet<u64> = cluster.members.iter().map(|m| m.listed.id).collect();
     for (ids, _) in &cluster.lists {
         for removed in ids.iter().filter(|id| !listed.contains(id)) {
-            findings.push(finding(
+            findings.push(Finding::new(
                 Severity::Warning,
                 "member_not_listed",
                 Some(*removed),
@@ -382,7 +403,7 @@ fn agreement(cluster: &Cluster, findings: &mut Vec<Finding>) {
         cluster.answers().map(|(_, answer)| minor(&answer.version)).collect();
     if minors.len() > 1 {
         let minors: Vec<&str> = minors.iter().map(String::as_str).collect();
-        findings.push(finding(
+        findings.push(Finding::new(
             Severity::Note,
             "versions_differ",
             None,
@@ -402,7 +423,7 @@ fn of_disk(disk: &Disk, report: &Report, findings: &mut Vec<Finding>) {
     let stopped = match &disk.found {
         Found::Stopped(stopped) => stopped,
         Found::InUse { member, cluster } => {
-            findings.push(finding(
+            findings.push(Finding::new(
                 Severity::Note,
                 "disk_in_use",
                 Some(*member),
@@ -412,7 +433,7 @@ fn of_disk(disk: &Disk, report: &Report, findings: &mut Vec<Finding>) {
             return;
         }
         Found::Unreadable(error) => {
-            findings.push(finding(
+            findings.push(Finding::new(
                 Severity::Critical,
                 "disk_unreadable",
                 None,
@@ -429,7 +450,7 @@ fn of_disk(disk: &Disk, report: &Report, findings: &mut Vec<Finding>) {
         .filter(|cluster| cluster.id == stopped.cluster)
         .any(|cluster| !cluster.members.iter().any(|m| m.listed.id == stopped.member));
     if stopped.removed.contains(&stopped.member) || removed_there {
-        findings.push(finding(
+        findings.push(Finding::new(
             Severity::Critical,
             "disk_of_removed_member",
             id,
@@ -439,7 +460,7 @@ fn of_disk(disk: &Disk, report: &Report, findings: &mut Vec<Finding>) {
     } else if !report.clusters.is_empty()
         && !report.clusters.iter().any(|cluster| cluster.id == stopped.cluster)
     {
-        findings.push(finding(
+        findings.push(Finding::new(
             Severity::Critical,
             "disk_of_another_cluster",
             id,
@@ -453,7 +474,7 @@ fn of_disk(disk: &Disk, report: &Report, findings: &mut Vec<Finding>) {
         uncommitted(path, stopped, findings);
     }
     for alarm in &stopped.alarms {
-        findings.push(finding(
+        findings.push(Finding::new(
             Severity::Warning,
             "disk_has_alarm",
             Some(alarm.member),
@@ -466,7 +487,7 @@ fn of_disk(disk: &Disk, report: &Report, findings: &mut Vec<Finding>) {
 fn uncommitted(path: &str, stopped: &Stopped, findings: &mut Vec<Finding>) {
     let tail = stopped.last_index.saturating_sub(stopped.committed);
     if tail > 0 {
-        findings.push(finding(
+        findings.push(Finding::new(
             Severity::Note,
             "disk_has_uncommitted_entries",
             Some(stopped.member),

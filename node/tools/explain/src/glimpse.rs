@@ -1,5 +1,13 @@
 //! Reads values from the text of a member's metrics.
 
+use std::collections::BTreeMap;
+
+use usage::text::printable;
+
+/// etcd's gauge that is 1 while the streams to a peer are connected, and the label with the peer.
+pub(crate) const ACTIVE_PEERS: [&str; 2] = ["etcd_network_active_peers", "Remote"];
+pub(crate) const RECEIVED_BYTES: [&str; 2] = ["etcd_network_peer_received_bytes_total", "From"];
+
 /// What the metrics of a member show to everybody.
 #[derive(Clone, Debug)]
 pub(crate) struct Glimpse {
@@ -9,6 +17,8 @@ pub(crate) struct Glimpse {
     pub(crate) applied: i64,
     pub(crate) database_bytes: i64,
     pub(crate) quota_bytes: i64,
+    /// The names of the causes in its verdict.
+    pub(crate) causes: Vec<String>,
 }
 
 impl Glimpse {
@@ -22,6 +32,10 @@ impl Glimpse {
             applied: gauge(metrics, "etcd_server_proposals_applied_total"),
             database_bytes: gauge(metrics, "etcd_mvcc_db_total_size_in_bytes"),
             quota_bytes: gauge(metrics, "etcd_server_quota_backend_bytes"),
+            causes: series(metrics, "quorate_health_finding", "cause")
+                .filter(|(_, value)| *value > 0.0)
+                .map(|(cause, _)| printable(cause))
+                .collect(),
         })
     }
 }
@@ -31,4 +45,25 @@ pub(crate) fn gauge(metrics: &str, name: &str) -> i64 {
     let mut lines = metrics.lines();
     let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     value.and_then(|value| value.parse::<f64>().ok()).unwrap_or(0.0) as i64
+}
+
+/// The values of a metric, each with its value of one label.
+pub(crate) fn series<'a>(
+    metrics: &'a str,
+    name: &'a str,
+    label: &str,
+) -> impl Iterator<Item = (&'a str, f64)> {
+    let start = format!("{label}=\"");
+    metrics.lines().filter_map(move |line| {
+        let rest = line.strip_prefix(name)?.strip_prefix('{')?;
+        let (text, _) = rest.split_once(&start)?.1.split_once('"')?;
+        Some((text, rest.rsplit(' ').next()?.parse().ok()?))
+    })
+}
+
+/// The values of a metric by the peer that a label names.
+pub(crate) fn by_peer(metrics: &str, [name, label]: [&str; 2]) -> BTreeMap<u64, u64> {
+    let of_peer =
+        |(id, value): (&str, f64)| Some((u64::from_str_radix(id, 16).ok()?, value as u64));
+    series(metrics, name, label).filter_map(of_peer).collect()
 }

@@ -4,7 +4,7 @@
 use quorum::{Answer, Arithmetic, Health, Step, Verdict};
 use serde_json::{Value, json};
 
-use crate::findings::Finding;
+use crate::finding::Finding;
 use crate::observed::{Alarm, Disk, Found, Listed, Program};
 use crate::report::{Cluster, Member, Report};
 
@@ -19,11 +19,12 @@ pub(crate) fn with_links(report: &Report) -> Value {
     let mut value = of_report(report);
     for (at, cluster) in report.clusters.iter().enumerate() {
         for (index, member) in cluster.members.iter().enumerate() {
+            let value = &mut value["clusters"][at]["members"][index];
+            value["health"] = crate::text::health(member, report).into();
             if let Some(peers) = member.answer.as_ref().and_then(|answer| answer.connected.as_ref())
             {
                 let linked = peers.iter().filter(|(_, is_up)| **is_up);
-                value["clusters"][at]["members"][index]["answer"]["connected"] =
-                    linked.map(|(peer, _)| id(*peer)).collect();
+                value["answer"]["connected"] = linked.map(|(peer, _)| id(*peer)).collect();
             }
         }
     }
@@ -100,6 +101,7 @@ fn of_member(member: &Member) -> Value {
                 Program::Etcd => Value::from("etcd"),
                 Program::Unknown => Value::Null,
             },
+            "program_version": Some(&answer.program_version).filter(|text| !text.is_empty()),
             "version": answer.version,
             "leader": (answer.leader != 0).then(|| id(answer.leader)),
             "term": answer.term,
@@ -111,6 +113,8 @@ fn of_member(member: &Member) -> Value {
             "database_used_bytes": answer.database_used_bytes,
             "quota_bytes": answer.quota_bytes,
             "errors": answer.errors,
+            "withdrawn": answer.is_withdrawn(),
+            "events": answer.health.as_ref().map(|report| &report.events),
         })
     });
     value
@@ -190,6 +194,7 @@ fn of_finding(finding: &Finding) -> Value {
     json!({
         "severity": finding.severity.word(),
         "code": finding.code,
+        "cause": finding.cause,
         "member": finding.member.map(id),
         "message": finding.message,
         "remedy": finding.remedy,

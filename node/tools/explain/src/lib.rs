@@ -12,8 +12,8 @@
 //! ```
 //!
 //! It works while members are down and without a quorum: the requests for the report do not go through
-//! the raft log (a member's own member list, its status, its metrics), and each endpoint has its own
-//! deadline. A login does; without one, `access` reports what the metrics show. The
+//! the raft log (a member's own member list, its status, its health, its metrics), and each endpoint has
+//! its own deadline. A login does; without one, `access` reports what the metrics show. The
 //! client URLs in the member lists are queried too. Data directories are only read; for that
 //! of a running member, the report has only its IDs. The crate changes nothing, neither in a cluster
 //! nor in a data directory; a Quorate member writes unchanged values to test its disks.
@@ -22,6 +22,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod finding;
 mod findings;
 mod format;
 mod glimpse;
@@ -30,10 +31,12 @@ mod login;
 mod observed;
 mod poll;
 mod report;
+mod silence;
 mod storage;
 #[cfg(test)]
 mod tests;
 mod text;
+mod verdict;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -122,8 +125,8 @@ pub fn diagnose(target: Target, json: bool) -> Result<String> {
     create_report(Some(target), Vec::new(), json)
 }
 
-/// The JSON report for the console. The answer of each member also has `connected`, the IDs of the
-/// peers to which it has a link.
+/// The JSON report for the console and `top`. Each member also has `health`, as in the table of the
+/// text, and its answer has `connected`, the IDs of the peers to which it has a link.
 pub async fn observe(session: &Session, timeout: Duration) -> serde_json::Value {
     let (endpoints, access) = login::poll(session, timeout).await;
     let disks = Vec::new();

@@ -35,6 +35,8 @@ pub struct Answer {
     /// Empty for etcd 3.5.
     pub storage_version: String,
     pub program: Program,
+    /// Quorate's own version; empty for etcd.
+    pub program_version: String,
     pub database_bytes: i64,
     pub database_used_bytes: i64,
     /// Zero or less if unknown or unlimited.
@@ -44,6 +46,8 @@ pub struct Answer {
     pub alarms: Vec<Alarm>,
     /// The errors of `Status` that are about the member itself, such as a disk that hangs.
     pub errors: Vec<String>,
+    /// `None` for etcd, and for earlier versions of Quorate.
+    pub health: Option<health::Report>,
     /// It is behind, and has applied no entry while this command waited.
     pub log_is_stalled: bool,
     /// etcd 3.5 does not report it.
@@ -54,8 +58,18 @@ pub struct Answer {
     pub members: Vec<Listed>,
     /// Whether the member is connected to each peer; `None` without metrics.
     pub connected: Option<BTreeMap<u64, bool>>,
+    /// The bytes of raft messages from each peer.
+    pub received_bytes: BTreeMap<u64, u64>,
     /// With NOSPACE, a phrase that names them.
     pub largest_prefixes: Option<String>,
+}
+
+impl Answer {
+    /// Whether these are the metrics of this member. Behind a load balancer, a second connection can
+    /// reach another one.
+    pub(crate) fn is_source_of(&self, metrics: &str) -> bool {
+        metrics.contains(&format!("etcd_server_id{{server_id=\"{:x}\"}}", self.member))
+    }
 }
 
 /// The server software of a member.

@@ -9,8 +9,9 @@ use client::{Error, Page};
 use connect::{Cause, Failure, Target, within};
 use tokio::task::JoinSet;
 
-use crate::glimpse::{Glimpse, gauge};
+use crate::glimpse::{ACTIVE_PEERS, Glimpse, RECEIVED_BYTES, by_peer, gauge, series};
 use crate::observed::{Alarm, Answer, Listed, PolledEndpoint, Program};
+use crate::silence::{self, Silence};
 
 /// Limit for endpoints from member lists, which are data from the network.
 const ENDPOINTS_MAX: usize = 200;
@@ -18,8 +19,6 @@ const ENDPOINTS_MAX: usize = 200;
 /// Only Quorate has metrics with this prefix, and only etcd has the Go metric below.
 const QUORATE_METRIC: &str = "\nquorate_";
 const ETCD_METRIC: &str = "\ngo_goroutines ";
-/// etcd's gauge that is 1 while the streams to a peer are connected.
-const ACTIVE_PEERS: &str = "etcd_network_active_peers{";
 
 /// An endpoint that has returned no status.
 #[derive(Clone, Debug)]
@@ -27,6 +26,7 @@ pub struct Unanswered {
     pub failure: Failure,
     /// From its metrics, which need no user.
     pub(crate) glimpse: Option<Glimpse>,
+    pub(crate) silence: Option<Silence>,
 }
 
 /// Queries the given endpoints, then the client URLs of listed members that have not answered yet.
@@ -62,8 +62,40 @@ pub(crate) async fn all(
             endpoint.answer = Err(text.to_owned());
         }
     }
-    crate::storage::test_all(&mut polled, target).await;
+    let witnesses = polled.clone();
+    tokio::join!(
+        crate::storage::test_all(&mut polled, target),
+        check_frozen(unanswered, &witnesses, target, timeout)
+    );
     polled
+}
+
+/// A member whose raft messages have arrived while the command waited for it is not frozen.
+async fn check_frozen(
+    unanswered: &mut [Unanswered],
+    polled: &[PolledEndpoint],
+    target: &Target,
+    timeout: Duration,
+) {
+    let is_frozen = |error: &Unanswered| error.silence == Some(Silence::Frozen);
+    if !unanswered.iter().any(is_frozen) {
+        return;
+    }
+    let witness =
+        |polled: &PolledEndpoint| Some((polled.endpoint.clone(), polled.answer.clone().ok()?));
+    let senders =
+        silence::senders(polled.iter().filter_map(witness).collect(), target, timeout).await;
+    let running: BTreeSet<String> = answers(polled)
+        .flat_map(|answer| &answer.members)
+        .filter(|member| senders.contains(&member.id))
+        .flat_map(|member| &member.client_urls)
+        .map(|url| target.security.endpoint(url))
+        .collect();
+    for error in unanswered {
+        if is_frozen(error) && running.contains(&error.failure.endpoint) {
+            error.silence = Some(Silence::Unresponsive);
+        }
+    }
 }
 
 fn answers(polled: &[PolledEndpoint]) -> impl Iterator<Item = &Answer> {
@@ -109,7 +141,10 @@ pub async fn poll(
     timeout: Duration,
 ) -> Result<Answer, Unanswered> {
     let metrics = tokio::time::timeout(timeout, client::metrics(endpoint, &target.security));
-    let (answer, metrics) = tokio::join!(within(timeout, calls(endpoint, target)), metrics);
+    let late_after = timeout.min(target.dial_timeout) / 2;
+    let answer =
+        silence::with_probe(endpoint, late_after, within(timeout, calls(endpoint, target)));
+    let ((answer, is_accepted), metrics) = tokio::join!(answer, metrics);
     let mut answer = answer.map_err(|error| {
         let mut failure = target.failure(endpoint, &error);
         let page = metrics.as_ref().ok().and_then(|page| page.as_ref().ok());
@@ -118,15 +153,18 @@ pub async fn poll(
         if failure.cause == Cause::Timeout && glimpse.is_some() && target.sends_token_to(endpoint) {
             failure.seen += "; it serves its metrics, but may be too far behind to know the login";
         }
-        Unanswered { failure, glimpse }
+        let silence = Silence::of(failure.cause, is_accepted, glimpse.is_some());
+        Unanswered { failure, glimpse, silence }
     })?;
-    // Behind a load balancer, the second connection can reach another member.
-    let own_id = format!("etcd_server_id{{server_id=\"{:x}\"}}", answer.member);
     if let Ok(Ok(Page { body: metrics, .. })) = metrics
-        && metrics.contains(&own_id)
+        && answer.is_source_of(&metrics)
     {
         answer.program = program(&metrics);
         answer.connected = Some(connected(&metrics));
+        answer.received_bytes = by_peer(&metrics, RECEIVED_BYTES);
+        if let Some((version, _)) = series(&metrics, "quorate_build_info", "version").next() {
+            answer.program_version = usage::text::printable(version);
+        }
         answer.holds_version = gauge(&metrics, "quorate_cluster_version_held") > 0;
         answer.history_full_seconds = gauge(&metrics, "quorate_history_full_seconds");
         // The status of etcd 3.5 has no quota.
@@ -157,13 +195,17 @@ async fn largest_prefixes(endpoint: &str, target: &Target, wait: Duration) -> Op
 async fn calls(endpoint: &str, target: &Target) -> Result<Answer, Error> {
     let mut connection = target.open(endpoint).await?.without_login()?;
     let mut second = connection.clone();
+    let mut third = connection.clone();
     // Not linearizable, so that the member answers from its own state without a quorum.
     let list = pb::MemberListRequest { linearizable: false };
     let status = pb::StatusRequest::default();
     let status = connection.unary("/etcdserverpb.Maintenance/Status", &status);
     let list = second.unary("/etcdserverpb.Cluster/MemberList", &list);
-    let (status, list) =
-        tokio::join!(within(target.command_timeout, status), within(target.command_timeout, list));
+    let request = health::Request {};
+    let report = third.unary(health::METHOD, &request);
+    let limit = target.command_timeout;
+    let (status, list, report) =
+        tokio::join!(within(limit, status), within(limit, list), within(limit, report));
     let status: pb::StatusResponse = status?;
     let list: pb::MemberListResponse = match list {
         Err(error) if Cause::of(&error) != Cause::Other => return Err(error),
@@ -183,11 +225,13 @@ async fn calls(endpoint: &str, target: &Target) -> Result<Answer, Error> {
         is_learner: status.is_learner,
         version: status.version,
         program: Program::Unknown,
+        program_version: String::new(),
         database_bytes: status.db_size,
         database_used_bytes: status.db_size_in_use,
         quota_bytes: status.db_size_quota,
         alarms: status.errors.iter().filter_map(|text| alarm(text)).collect(),
         errors,
+        health: report.ok().map(crate::verdict::sanitize),
         log_is_stalled: false,
         is_downgrading: status.downgrade_info.is_some_and(|info| info.enabled),
         holds_version: false,
@@ -205,6 +249,7 @@ async fn calls(endpoint: &str, target: &Target) -> Result<Answer, Error> {
             })
             .collect(),
         connected: None,
+        received_bytes: BTreeMap::new(),
         largest_prefixes: None,
     })
 }
@@ -241,15 +286,7 @@ fn program(metrics: &str) -> Program {
 }
 
 fn connected(metrics: &str) -> BTreeMap<u64, bool> {
-    let lines = metrics.lines().filter(|line| line.starts_with(ACTIVE_PEERS));
-    lines
-        .filter_map(|line| {
-            let (_, remote) = line.split_once("Remote=\"")?;
-            let (remote, _) = remote.split_once('"')?;
-            let value: f64 = line.rsplit(' ').next()?.parse().ok()?;
-            Some((u64::from_str_radix(remote, 16).ok()?, value > 0.0))
-        })
-        .collect()
+    by_peer(metrics, ACTIVE_PEERS).into_iter().map(|(peer, value)| (peer, value > 0)).collect()
 }
 
 #[cfg(test)]

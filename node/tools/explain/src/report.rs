@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorum::{
-    Arithmetic, Fault, Health, MemberId, Policy, Role, Step, UnhealthyReason, Verdict, View,
-};
+use health::Cause;
+use quorum::{Arithmetic, Health, MemberId, Policy, Role, Step, UnhealthyReason, Verdict, View};
 
-use crate::findings::{self, Finding};
+use crate::finding::Finding;
+use crate::findings;
 use crate::observed::{Alarm, Answer, Disk, Listed, Observed, PolledEndpoint, Program};
+use crate::silence::Silence;
 
 /// A smaller lag is ignored, because the members answer at slightly different times.
 pub(crate) const IN_STEP_ENTRIES: u64 = 100;
@@ -21,6 +22,8 @@ pub(crate) struct Report {
     pub(crate) disks: Vec<Disk>,
     /// Endpoints without an answer that are in no member list, with the error.
     pub(crate) unlisted: Vec<(String, String)>,
+    /// The details of all endpoints without a status.
+    pub(crate) unanswered: Vec<crate::Unanswered>,
     /// Endpoints that answer, but deny their status.
     pub(crate) restricted: Vec<crate::Unanswered>,
     /// The most severe first.
@@ -34,8 +37,10 @@ pub(crate) struct Cluster {
     /// The leader in the highest term that a member reports.
     pub(crate) leader: Option<u64>,
     pub(crate) term: u64,
-    /// Whether the cluster can commit: the leader has answered, or a majority of the voters follow
-    /// it, and the voters with a fault leave a quorum.
+    /// Whether the leader has answered, or a majority of the voters follow it.
+    pub(crate) has_leader: bool,
+    /// Whether there is a leader, the voters with a fault leave a quorum, and no member reports that
+    /// nothing commits.
     pub(crate) can_commit: bool,
     /// The leader's software; unknown if the leader did not answer.
     pub(crate) leader_program: Program,
@@ -49,6 +54,8 @@ pub(crate) struct Cluster {
     pub(crate) failures_tolerated: usize,
     /// Voters that answer, but cannot store entries.
     pub(crate) faulty_voters: usize,
+    /// Those of them that only lack the other members.
+    pub(crate) cut_off_voters: usize,
     pub(crate) alarms: BTreeSet<Alarm>,
     /// The answer of the strict reconfiguration check to each possible step.
     pub(crate) verdicts: Vec<Verdict>,
@@ -101,6 +108,7 @@ pub(crate) fn report(observed: &Observed) -> Report {
         clusters,
         disks: observed.disks.clone(),
         unlisted,
+        unanswered: Vec::new(),
         restricted: Vec::new(),
         findings: Vec::new(),
     };
@@ -165,25 +173,28 @@ fn cluster(id: u64, polled: &[&PolledEndpoint], failures: &[(&str, &str)]) -> Cl
         })
         .count();
     let need = quorum::need(voters.count());
-    let can_commit = leader.is_some() && (leaders_answer.is_some() || following >= need);
+    let has_leader = leader.is_some() && (leaders_answer.is_some() || following >= need);
     for member in &mut members {
-        let answer = member.answer.as_ref();
-        let fault = answer.and_then(|answer| Fault::of(&answer.errors, answer.log_is_stalled));
-        let contact = health(member, leader.filter(|_| can_commit), leaders_answer);
+        let fault = member.answer.as_ref().and_then(Answer::fault);
+        let contact = health(member, leader.filter(|_| has_leader), leaders_answer);
         member.health = contact.with_fault(fault);
     }
 
-    let view = view(&members, leader.filter(|_| can_commit), furthest.unwrap_or(0));
+    let view = view(&members, leader.filter(|_| has_leader), furthest.unwrap_or(0));
     let verdicts = verdicts(&view);
     let now = verdicts.first().map_or_else(|| arithmetic(&view), |verdict| verdict.before.clone());
     let faulty_voters = view.voters().filter(|voter| voter.health.fault().is_some()).count();
     let lost_by_faults = faulty_voters > 0 && now.healthy.len() < now.need();
+    let cut_off_voters = members.iter().filter(|member| member.is_cut_off_voter()).count();
+    let nothing_commits = answers.iter().any(|(_, answer)| answer.reports(Cause::NothingCommits));
     Cluster {
         id,
         leader,
         term,
-        can_commit: can_commit && !lost_by_faults,
+        has_leader,
+        can_commit: has_leader && !lost_by_faults && !nothing_commits,
         faulty_voters,
+        cut_off_voters,
         leader_program: leaders_answer.map_or(Program::Unknown, |answer| answer.program),
         failures_tolerated: now.healthy.len().saturating_sub(now.need()),
         alarms: answers.iter().flat_map(|(_, answer)| answer.alarms.iter().cloned()).collect(),
@@ -288,6 +299,32 @@ fn verdicts(view: &View) -> Vec<Verdict> {
         steps.extend(others.map(|voter| Step::MoveLeader(voter.id)));
     }
     steps.into_iter().map(|step| quorum::check_step(view, step, Policy::default())).collect()
+}
+
+impl Member {
+    fn is_cut_off_voter(&self) -> bool {
+        let is_only_cut_off = |answer: &Answer| {
+            let mut faults = answer.verdict().into_iter().filter(crate::verdict::is_sickness);
+            answer.reports(Cause::CutOff) && faults.all(|found| found.cause == Cause::CutOff.name())
+        };
+        !self.listed.is_learner
+            && self.health.fault().is_some()
+            && self.answer.as_ref().is_some_and(is_only_cut_off)
+    }
+}
+
+impl Report {
+    /// Why an endpoint has not answered, if that is known.
+    pub(crate) fn silence(&self, endpoint: &str) -> Option<Silence> {
+        self.unanswered.iter().find(|error| error.failure.endpoint == endpoint)?.silence
+    }
+
+    /// The same for a member without an answer.
+    pub(crate) fn silence_of(&self, member: &Member) -> Option<Silence> {
+        let failures = member.failures.iter().filter(|_| member.answer.is_none());
+        // The evidence for a process at one of its URLs outweighs the lack of one at another.
+        failures.filter_map(|(endpoint, _)| self.silence(endpoint)).max()
+    }
 }
 
 impl Cluster {

@@ -19,7 +19,7 @@ const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 /// The pause between two queries of a member that is behind.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Sets the errors and the state of the log in the answers. A member that stops answering keeps its
+/// Sets the errors, the verdict and the state of the log in the answers. A member that stops answering keeps its
 /// first answer.
 pub(crate) async fn test_all(polled: &mut [PolledEndpoint], target: &Target) {
     let mut tests = JoinSet::new();
@@ -35,8 +35,14 @@ pub(crate) async fn test_all(polled: &mut [PolledEndpoint], target: &Target) {
         let target = target.clone();
         tests.spawn(timeout(DISK_TEST_TIME_MAX, async move {
             let link = target.open(&endpoint).await.ok()?;
-            let connection = link.without_login().ok()?;
-            test(connection, &mut answer, committed).await?;
+            let mut connection = link.without_login().ok()?;
+            test(connection.clone(), &mut answer, committed).await?;
+            // Seconds can have passed since the first report.
+            if answer.health.is_some()
+                && let Ok(report) = connection.unary(health::METHOD, &health::Request {}).await
+            {
+                answer.health = Some(crate::verdict::sanitize(report));
+            }
             Some((index, answer))
         }));
     }

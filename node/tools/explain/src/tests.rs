@@ -5,11 +5,16 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use health::{Cause, Service, Verdict};
+
+use crate::access::{self, Access};
+use crate::glimpse::Glimpse;
 use crate::observed::{
     Alarm, Answer, Disk, Found, Listed, Observed, PolledEndpoint, Program, Stopped,
 };
-use crate::report::report;
-use crate::{json, text};
+use crate::report::{Report, report};
+use crate::silence::Silence;
+use crate::{Unanswered, json, text};
 
 const A: u64 = 0x8211_f1d0_f64f_3269;
 const B: u64 = 0x91bc_3c39_8fb3_c146;
@@ -46,6 +51,9 @@ fn answer(id: u64, members: &[u64]) -> Answer {
         is_learner: id == L,
         version: "3.7.3".to_owned(),
         program: Program::Quorate,
+        program_version: "0.1.0".to_owned(),
+        health: Some(health::Report::default()),
+        received_bytes: BTreeMap::new(),
         database_bytes: 20_480_000,
         database_used_bytes: 18_000_000,
         quota_bytes: 2 << 30,
@@ -193,6 +201,115 @@ fn the_leader_and_a_follower_cannot_store_entries() {
     expect("disks_hang", &observed);
     assert_eq!(codes(&observed), ["no_quorum", "member_error", "member_stalled"]);
     assert!(!report(&observed).clusters[0].can_commit);
+}
+
+/// Gives a member a verdict, in its report and in its status.
+fn diagnose(endpoints: &mut [PolledEndpoint], id: u64, causes: &[Cause], service: Service) {
+    let findings = causes.iter().map(|cause| health::Finding::new(*cause, "what it has seen"));
+    let verdict = Verdict::new(findings.collect(), service);
+    change(endpoints, id, |answer| {
+        answer.errors = verdict.errors();
+        answer.errors.retain(|error| quorum::is_own_error(error));
+        answer.health = Some(health::Report::new(&verdict, Vec::new()));
+    });
+}
+
+fn causes(report: &Report) -> Vec<(&str, &str)> {
+    let findings = report.findings.iter();
+    findings.map(|found| (found.code, found.cause.as_deref().unwrap_or_default())).collect()
+}
+
+#[test]
+fn a_member_has_withdrawn_and_another_has_a_warning() {
+    let mut endpoints = healthy(&[A, B, C]);
+    diagnose(&mut endpoints, B, &[Cause::ClockDiffers], Service::Serving);
+    diagnose(&mut endpoints, C, &[Cause::FallsBehind, Cause::DiskHangs], Service::Withdrawn);
+    expect("withdrawn", &observed(endpoints));
+}
+
+#[test]
+fn each_cause_is_named_once_and_only_a_fault_forbids_the_restart_of_another_member() {
+    for &cause in Cause::ALL.iter().filter(|cause| **cause != Cause::NoQuorum) {
+        let is_fault = cause.level() > health::Level::Warning && cause != Cause::NothingCommits;
+        // The report and the status, and each of them alone.
+        for (has_report, has_errors) in [(true, true), (true, false), (!is_fault, true)] {
+            let mut endpoints = healthy(&[A, B, C]);
+            diagnose(&mut endpoints, C, &[cause], Service::Serving);
+            change(&mut endpoints, C, |answer| {
+                answer.health.take_if(|_| !has_report);
+                answer.errors.retain(|_| has_errors);
+            });
+            let report = report(&observed(endpoints));
+            let named = report.findings.iter().filter(|found| found.cause.is_some());
+            let named: Vec<_> =
+                named.map(|found| (found.cause.as_deref(), &*found.remedy)).collect();
+            assert_eq!(named, [(Some(cause.name()), cause.next_step())]);
+            let cluster = &report.clusters[0];
+            let restart = quorum::Step::Restart(quorum::MemberId(B));
+            let restart = cluster.verdicts.iter().find(|verdict| verdict.step == restart).unwrap();
+            assert_eq!(restart.allowed(), !is_fault, "{cause:?}");
+            assert_eq!(cluster.can_commit, cause != Cause::NothingCommits);
+        }
+    }
+}
+
+#[test]
+fn a_cause_of_a_later_version_is_shown_as_text_and_counts_against_its_member() {
+    let found = health::ReportedFinding {
+        cause: "New\x1b[2J".to_owned(),
+        level: "fatal".to_owned(),
+        ..Default::default()
+    };
+    let sent = health::Report { findings: vec![found], ..Default::default() };
+    let mut endpoints = healthy(&[A, B, C]);
+    change(&mut endpoints, C, |answer| {
+        answer.health = Some(crate::verdict::sanitize(sent.clone()))
+    });
+    let report = report(&observed(endpoints));
+    assert_eq!(causes(&report), [("no_margin", ""), ("member_error", r"New\x1b[2J")]);
+}
+
+#[test]
+fn members_that_are_all_cut_off_need_the_network_and_no_disk() {
+    let mut endpoints = healthy(&[A, B, C]);
+    for id in [A, B, C] {
+        diagnose(&mut endpoints, id, &[Cause::CutOff], Service::Isolated);
+        change(&mut endpoints, id, |answer| answer.leader = 0);
+    }
+    let report = report(&observed(endpoints));
+    assert_eq!(causes(&report)[0], ("no_quorum", "NoQuorum"));
+    assert!(report.findings[0].remedy.starts_with("check the network"), "{report:?}");
+}
+
+#[test]
+fn without_a_login_the_metrics_name_the_cause() {
+    let metrics = "\netcd_server_id{server_id=\"c\"} 1\netcd_server_has_leader 1\n\
+        quorate_health_finding{cause=\"DiskHangs\"} 1\nquorate_health_finding{cause=\"CutOff\"} 0\n";
+    let denied = client::Error::Status { code: 3, text: api::Error::UserEmpty.to_string() };
+    let failure = connect::Failure::new("10.0.0.3:2379", &denied);
+    let unanswered = vec![Unanswered { failure, glimpse: Glimpse::of(metrics), silence: None }];
+    let mut report = report(&observed(vec![dead(C)]));
+    access::amend(&mut report, Access { unanswered, ..Access::default() });
+    assert_eq!(causes(&report), [("member_error", "DiskHangs"), ("user_required", "")]);
+}
+
+#[tokio::test]
+async fn a_process_that_is_frozen_is_distinguished_from_one_that_is_down() {
+    let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    // A port that is bound and does not listen refuses connections.
+    let down = tokio::net::TcpSocket::new_v4().unwrap();
+    down.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    for (address, silence) in
+        [(frozen.local_addr(), Silence::Frozen), (down.local_addr(), Silence::Down)]
+    {
+        let endpoints = vec![address.unwrap().to_string()];
+        let flags = connect::Flags { endpoints, ..Default::default() };
+        let target = flags.resolve(&connect::Variables::default(), crate::DEFAULTS).unwrap();
+        let timeout = std::time::Duration::from_secs(1);
+        let report = crate::observe(&connect::Session::new(target), timeout).await;
+        assert_eq!(report["findings"][0]["code"], "no_answer");
+        assert_eq!(report["findings"][0]["cause"], silence.name(), "{report}");
+    }
 }
 
 /// The remaining member has no leader.

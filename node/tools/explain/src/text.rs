@@ -11,7 +11,7 @@ use crate::report::{Cluster, Member, Report};
 pub(crate) fn render(report: &Report) -> String {
     let mut text = String::new();
     for cluster in &report.clusters {
-        of_cluster(cluster, &mut text);
+        of_cluster(cluster, report, &mut text);
         text.push('\n');
     }
     crate::access::write_table(&report.restricted, &mut text);
@@ -31,12 +31,15 @@ pub(crate) fn render(report: &Report) -> String {
     text
 }
 
-fn of_cluster(cluster: &Cluster, text: &mut String) {
+fn of_cluster(cluster: &Cluster, report: &Report, text: &mut String) {
     let _ = writeln!(text, "cluster {:x}", cluster.id);
     let _ = writeln!(text, "  quorum  {}", quorum(cluster));
     let leader = match cluster.leader {
         Some(leader) if cluster.can_commit => {
             format!("{} in term {}", cluster.name(leader), cluster.term)
+        }
+        Some(leader) if cluster.has_leader => {
+            format!("{} in term {}, but no write commits", cluster.name(leader), cluster.term)
         }
         Some(leader) => {
             format!("none; the last one was {} in term {}", cluster.name(leader), cluster.term)
@@ -52,7 +55,7 @@ fn of_cluster(cluster: &Cluster, text: &mut String) {
     let alarms = if alarms.is_empty() { "none".to_owned() } else { alarms.join(", ") };
     let _ = writeln!(text, "  alarms  {alarms}\n");
 
-    table(cluster, text);
+    table(cluster, report, text);
     memberships(cluster, text);
     steps(cluster, text);
 }
@@ -74,7 +77,7 @@ fn quorum(cluster: &Cluster) -> String {
     )
 }
 
-fn table(cluster: &Cluster, text: &mut String) {
+fn table(cluster: &Cluster, report: &Report, text: &mut String) {
     let mut rows = vec![
         [
             "member", "name", "role", "health", "endpoint", "program", "leader", "term", "applied",
@@ -83,13 +86,13 @@ fn table(cluster: &Cluster, text: &mut String) {
         .map(str::to_owned),
     ];
     for member in &cluster.members {
-        rows.push(row(member));
+        rows.push(row(member, report));
     }
     columns(&rows, text);
     text.push('\n');
 }
 
-fn row(member: &Member) -> [String; 11] {
+fn row(member: &Member, report: &Report) -> [String; 11] {
     let unknown = || "-".to_owned();
     let answer = member.answer.as_ref();
     let of = |value: Option<String>| value.unwrap_or_else(unknown);
@@ -97,10 +100,7 @@ fn row(member: &Member) -> [String; 11] {
         format!("{:x}", member.listed.id),
         if member.listed.name.is_empty() { unknown() } else { member.listed.name.clone() },
         role(&member.listed).to_owned(),
-        match member.health {
-            Health::Healthy => "healthy".to_owned(),
-            Health::Unhealthy(reason) => reason.to_string(),
-        },
+        health(member, report),
         of(member
             .endpoint
             .clone()
@@ -119,6 +119,21 @@ fn row(member: &Member) -> [String; 11] {
         of(member.behind.map(|behind| behind.to_string())),
         of(answer.map(|answer| bytes(u64::try_from(answer.database_bytes).unwrap_or(0)))),
     ]
+}
+
+/// The verdict on a member in a few words: the names of its causes, if it has any.
+pub(crate) fn health(member: &Member, report: &Report) -> String {
+    let findings = report.findings.iter().filter(|found| found.member == Some(member.listed.id));
+    let mut words: Vec<String> = findings.filter_map(|found| found.cause.clone()).collect();
+    match member.health {
+        Health::Healthy => words.insert(0, "healthy".to_owned()),
+        Health::Unhealthy(reason) if words.is_empty() => words.push(reason.to_string()),
+        Health::Unhealthy(_) => {}
+    }
+    if member.answer.as_ref().is_some_and(|answer| answer.is_withdrawn()) {
+        words.push("withdrawn".to_owned());
+    }
+    words.join(", ")
 }
 
 fn memberships(cluster: &Cluster, text: &mut String) {
@@ -143,6 +158,7 @@ fn memberships(cluster: &Cluster, text: &mut String) {
 
 fn steps(cluster: &Cluster, text: &mut String) {
     let condition = match (cluster.can_commit, cluster.leader_program) {
+        (false, _) if cluster.has_leader => "; while no write commits, none is possible",
         (false, _) => "; without a leader, none is possible now",
         (true, Program::Etcd) => {
             "; the leader is an etcd, whose check is weaker: send the request to a Quorate member"

@@ -44,6 +44,19 @@ fn until(arguments: &[&str], expected: &[&str]) -> Value {
     })
 }
 
+/// Repeats `explain` until a finding has this cause, and returns the report.
+pub(crate) fn until_cause(endpoint: &str, cause: &str) -> Value {
+    eventually(cause, Duration::from_secs(30), || {
+        let report = json(&["--endpoints", endpoint]);
+        let mut findings = report["findings"].as_array().expect("findings").iter();
+        if findings.any(|finding| finding["cause"] == cause) {
+            Ok(report)
+        } else {
+            Err(report["findings"].to_string())
+        }
+    })
+}
+
 fn step<'a>(report: &'a Value, step: &str, member: &Value) -> &'a Value {
     let steps = report["clusters"][0]["steps"].as_array().expect("steps");
     let found = steps.iter().find(|found| found["step"] == step && found["member"] == *member);
@@ -126,12 +139,14 @@ fn findings_from_a_healthy_cluster_to_the_loss_of_its_quorum() {
     let report = json(&["--endpoints", &leader_endpoint, "--timeout", "700"]);
     assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
     assert!(codes(&report).contains(&"member_unreachable"), "{report}");
+    until_cause(&leader_endpoint, "Frozen");
     let dir = cluster.members[failed].data_dir.display().to_string();
     assert_eq!(json(&["--data-dir", &dir])["disks"][0]["state"], "in_use");
 
     // The data directory of a dead member is read and not changed.
     cluster.members[failed].kill();
     let report = until(&["--endpoints", &leader_endpoint], &["no_margin", "member_unreachable"]);
+    assert_eq!(report["findings"][1]["cause"], "Down");
     let dead = report["findings"][1]["member"].clone();
     assert_eq!(step(&report, "remove", &dead)["answer"], "allow");
     assert_eq!(step(&report, "add_learner", &Value::Null)["answer"], "refuse");
