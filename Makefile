@@ -20,6 +20,8 @@
 #                 starts, maintenance under load with 2.8 GB, and many watchers, next to etcd; ARGS="--keys 500000"
 #   make bench-operator
 #                 the operator: time to Ready, write outages, API requests, memory; ARGS="--quick", ARGS="--only many --json"
+#   make bench-faults
+#                 what Go clients notice of a sick member, next to etcd; needs root; ARGS="disk-hang --programs quorate"
 #   make bench-backup
 #                 backup and restore of 1 GB next to etcd's tools
 #   make images   OCI layouts of quorate and quorate-operator, at target/images
@@ -40,7 +42,7 @@
 # Tests are built for the whole workspace in one call. A single package, or programs without tests, would need other
 # features of the same libraries, and cargo would compile these once more.
 
-.PHONY: help run test test-all test-changed check docs qualify kube-scenarios test-profiles tools more simulate chaos-membership bench bench-size bench-operator bench-backup image-etcd release test-release need-rust need-go
+.PHONY: help run test test-all test-changed check docs qualify kube-scenarios test-profiles tools more simulate chaos-membership bench bench-size bench-operator bench-faults bench-backup image-etcd release test-release need-rust need-go
 .DEFAULT_GOAL := help
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
@@ -111,6 +113,15 @@ bench-size: need-rust tools
 
 bench-operator: need-rust need-go
 	@cargo xtask bench-operator $(ARGS)
+
+# With QUORATE_BIN, that program is measured and no other is built.
+bench-faults: need-rust need-go
+	@cargo xtask tools etcd faultload
+	cargo build --workspace --all-targets
+	@$(TARGET)/debug/bench-faults --check $(ARGS)
+	$(if $(QUORATE_BIN),,$(BUILD_RELEASE) --bin quorate)
+	@QUORATE_BIN=$(abspath $(or $(QUORATE_BIN),$(TARGET)/release/quorate)) \
+	exec $(TARGET)/debug/bench-faults --logs $(TARGET)/bench-faults $(ARGS)
 
 bench-backup: need-rust need-go
 	@cargo xtask tools etcd s3

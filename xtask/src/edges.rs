@@ -221,6 +221,7 @@ pub(crate) const CRATES: &[Crate] = &[
         ],
     ),
     normal("e2e", &[]),
+    normal("faults", &["local", "testkit"]),
     normal("robustness", &[]),
     normal("conformance", &[]),
     normal("kubetest", &[]),

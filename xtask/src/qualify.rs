@@ -15,6 +15,7 @@ const AFTER_LONG_SUITES: &[(&str, &[&str])] = &[
     ("test-profiles", &["test-profiles"]),
     ("bench", &["bench"]),
     ("bench-size", &["bench-size"]),
+    ("bench-faults", &["bench-faults"]),
     ("bench-backup", &["bench-backup"]),
     ("bench-operator", &["bench-operator"]),
     // The other half of `make test-kube` consists of long suites, which have their own rows.

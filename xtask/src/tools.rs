@@ -138,6 +138,19 @@ const TOOLSETS: &[Toolset] = &[
             version: None,
         }],
     },
+    // The application of `make bench-faults`, with etcd's Go client.
+    Toolset {
+        name: "faultload",
+        module: "tests/tools/go-clients",
+        sources: &["faultload"],
+        link_flags: "",
+        programs: &[Program {
+            name: "faultload",
+            package: "./faultload",
+            kind: Kind::Main,
+            version: None,
+        }],
+    },
     // Generates certificates and keys, and gives Go's verdict on them.
     Toolset {
         name: "certificates",

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
-/// How often the end of the work is checked while no call is suspended.
+/// How often the delay and the end of the work are checked.
 const POLL: Duration = Duration::from_millis(20);
 
 /// Runs `work` on a new thread, whose syncs and those of the processes that it starts are delayed.
@@ -24,6 +24,18 @@ const POLL: Duration = Duration::from_millis(20);
 ///
 /// The kernel is older than 5.5, or does not permit seccomp notifications.
 pub fn run<T: Send>(delay: Duration, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+    run_varying(&|| delay, work)
+}
+
+/// As [`run`], with a delay that can change. A change also applies to the calls that are suspended.
+///
+/// # Errors
+///
+/// Those of [`run`].
+pub fn run_varying<T: Send>(
+    delay: &dyn Fn() -> Duration,
+    work: impl FnOnce() -> T + Send,
+) -> io::Result<T> {
     std::thread::scope(|scope| {
         let (sender, receiver) = mpsc::channel();
         let worker = scope.spawn(move || {
@@ -72,13 +84,17 @@ fn install_filter() -> io::Result<OwnedFd> {
 }
 
 /// Lets each suspended call continue `delay` after its start, until `finished`.
-fn delay_calls(listener: &OwnedFd, delay: Duration, finished: impl Fn() -> bool) -> io::Result<()> {
+fn delay_calls(
+    listener: &OwnedFd,
+    delay: &dyn Fn() -> Duration,
+    finished: impl Fn() -> bool,
+) -> io::Result<()> {
     let mut suspended = VecDeque::<(Instant, u64)>::new();
     while !finished() {
         let next = suspended.front();
-        let left = next.map_or(POLL, |(start, _)| delay.saturating_sub(start.elapsed()));
+        let left = next.map_or(POLL, |(start, _)| delay().saturating_sub(start.elapsed()));
         if !left.is_zero() {
-            suspended.extend(receive(listener, left)?.map(|id| (Instant::now(), id)));
+            suspended.extend(receive(listener, left.min(POLL))?.map(|id| (Instant::now(), id)));
         } else if let Some((_, id)) = suspended.pop_front() {
             resume(listener, id)?;
         }

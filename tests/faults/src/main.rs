@@ -1,0 +1,180 @@
+//! `make bench-faults`: what etcd's Go client notices of a sick member, with Quorate and with etcd.
+//!
+//! ```text
+//!   main ── for each scenario and program, several at once ──▶ figures ──▶ goals, table
+//!    └── run: a process in namespaces of its own
+//!         ├── site ───────── three members, each with a network namespace and a file system
+//!         ├── fault ──────── begins and ends the fault
+//!         ├── application ── the Go client, tests/tools/go-clients/faultload ──▶ record
+//!         └── diagnosis ──── `quorate explain`
+//! ```
+//!
+//! A run is the first process of a PID namespace, so the kernel removes its processes, links and
+//! mounts when it exits. The run itself must thaw its file systems and remove its control groups. It
+//! therefore receives no signal from the terminal, and stops when its input closes, which happens
+//! however this process ends.
+#![forbid(unsafe_code)]
+#![expect(clippy::print_stdout, reason = "a command-line program prints to stdout")]
+
+mod application;
+mod cgroup;
+mod diagnosis;
+mod disk;
+mod fault;
+mod figures;
+mod goals;
+mod network;
+mod record;
+mod run;
+mod scenarios;
+mod site;
+mod system;
+mod table;
+
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Parser;
+
+use crate::scenarios::{Program, Scenario};
+use crate::table::Row;
+
+/// Runs faults on three members of Quorate and of etcd, and prints what etcd's Go client notices.
+///
+/// Fails if Quorate misses a goal. Needs root. tests/faults/README.md describes the table.
+#[derive(Debug, Parser)]
+#[command(name = "bench-faults")]
+struct Flags {
+    /// The beginnings of the names of scenarios [default: all]
+    scenarios: Vec<String>,
+    /// The programs of the members, separated by commas
+    #[arg(long, value_delimiter = ',', default_value = "quorate,etcd")]
+    programs: Vec<Program>,
+    /// How many runs share the machine
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
+    at_once: u8,
+    /// The duration of each fault
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(15..=300))]
+    seconds: u16,
+    /// The directory for the logs and the record of each run
+    #[arg(long, value_name = "DIR", default_value = "target/bench-faults")]
+    logs: PathBuf,
+    /// Print the scenarios, and run none
+    #[arg(long)]
+    list: bool,
+    /// Check the arguments and the machine, and run nothing
+    #[arg(long)]
+    check: bool,
+    /// Be the run of one scenario and program
+    #[arg(long, hide = true)]
+    inside: bool,
+}
+
+fn main() -> ExitCode {
+    match execute(&Flags::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("bench-faults: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn execute(flags: &Flags) -> Result<()> {
+    let chosen = scenarios::select(&flags.scenarios)?;
+    if flags.inside {
+        // Anywhere else, the run would change the mounts and the network of the machine.
+        ensure!(std::process::id() == 1, "--inside is only for the runs that this program starts");
+        let duration = Duration::from_secs(flags.seconds.into());
+        let figures = run::run(chosen[0], flags.programs[0], duration, &flags.logs)?;
+        println!("{}", serde_json::to_string(&figures)?);
+        return Ok(());
+    }
+    if flags.list && !flags.check {
+        for scenario in chosen {
+            println!("{:22}{}", scenario.name, scenario.description);
+        }
+        return Ok(());
+    }
+    system::check_machine()?;
+    if flags.check {
+        return Ok(());
+    }
+    let rows = run_all(flags, &chosen);
+    print!("{}", table::render(&rows));
+    let problems: Vec<String> = rows.iter().flat_map(Row::problems).collect();
+    ensure!(
+        problems.is_empty(),
+        "goals were missed, or runs failed; the logs are in {}\n  {}",
+        flags.logs.display(),
+        problems.join("\n  ")
+    );
+    Ok(())
+}
+
+fn run_all(flags: &Flags, chosen: &[&'static Scenario]) -> Vec<Row> {
+    let programs = Program::ALL.into_iter().filter(|program| flags.programs.contains(program));
+    let runs: Vec<(&Scenario, Program)> = chosen
+        .iter()
+        .flat_map(|&scenario| programs.clone().map(move |program| (scenario, program)))
+        .filter(|(scenario, program)| scenario.fault.applies_to(*program))
+        .collect();
+    eprintln!("{} runs, {} at once, of {} s and more", runs.len(), flags.at_once, flags.seconds);
+    let next = AtomicUsize::new(0);
+    let work = || {
+        let mut rows = Vec::new();
+        loop {
+            let index = next.fetch_add(1, Ordering::Relaxed);
+            let Some(&(scenario, program)) = runs.get(index) else { return rows };
+            let row = Row { scenario, program, figures: run_inside(flags, scenario, program) };
+            let result = if row.problems().is_empty() { "done" } else { "FAILED" };
+            eprintln!("{} with {}: {result}", scenario.name, program.name());
+            rows.push((index, row));
+        }
+    };
+    let mut rows: Vec<(usize, Row)> = std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..flags.at_once).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().flat_map(|worker| worker.join().expect("no worker panics")).collect()
+    });
+    rows.sort_by_key(|(index, _)| *index);
+    rows.into_iter().map(|(_, row)| row).collect()
+}
+
+/// Starts one run in new namespaces, and returns its figures.
+fn run_inside(flags: &Flags, scenario: &Scenario, program: Program) -> Result<figures::Figures> {
+    let dir =
+        std::path::absolute(flags.logs.join(format!("{}-{}", scenario.name, program.name())))?;
+    replace_directory(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    let log = dir.join("run.log");
+    let mut child = Command::new("unshare")
+        .args(system::NAMESPACES)
+        .arg(std::env::current_exe()?)
+        .args(["--inside", scenario.name, "--programs", program.name()])
+        .arg(format!("--seconds={}", flags.seconds))
+        .arg("--logs")
+        .arg(&dir)
+        .process_group(0)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(File::create(&log)?)
+        .spawn()
+        .context("cannot start unshare")?;
+    let mut output = String::new();
+    child.stdout.take().context("the output is a pipe")?.read_to_string(&mut output)?;
+    let status = child.wait()?;
+    ensure!(status.success(), "{}", fs::read_to_string(&log)?.trim());
+    Ok(serde_json::from_str(&output)?)
+}
+
+fn replace_directory(dir: &Path) -> std::io::Result<()> {
+    if dir.exists() {
+        fs::remove_dir_all(dir)?;
+    }
+    fs::create_dir_all(dir)
+}
