@@ -84,6 +84,7 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
             auth,
             background,
             features,
+            repair: member::repair(given),
         },
         discovery,
         listeners,

@@ -70,9 +70,13 @@ async fn serve(listener: Listener) -> io::Result<()> {
 async fn respond(listener: &Serving, socket: Socket, remote: Remote) -> Option<()> {
     let mut stream = listener.port.open(socket, remote, |socket| socket).await?.stream;
     let mut lines = BufReader::new((&mut stream).take(REQUEST_BYTES_MAX)).lines();
+    let is_livez = lines.next_line().await.ok()??.starts_with("GET /livez");
     while lines.next_line().await.ok()?.is_some_and(|line| !line.is_empty()) {}
     let body = serde_json::json!({"health": "false", "message": progress()}).to_string();
-    let head = "HTTP/1.0 503 Service Unavailable\r\nContent-Type: application/json";
+    // The kubelet has not seen this start, so it would kill the member in the middle of its repair.
+    let is_alive = is_livez && crate::exit::has_started_again();
+    let status = if is_alive { "200 OK" } else { "503 Service Unavailable" };
+    let head = format!("HTTP/1.0 {status}\r\nContent-Type: application/json");
     let response = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
     stream.write_all(response.as_bytes()).await.ok()?;
     stream.shutdown().await.ok()

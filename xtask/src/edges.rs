@@ -62,6 +62,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "apply",
             "auth",
             "backend",
+            "client",
             "failpoint",
             "health",
             "jwt",

@@ -61,6 +61,7 @@ const ONLY_LONG: &[(&str, &str)] = &[
     ("e2e", "applications::"),
     ("e2e", "logs::long::"),
     ("e2e", "migration::long::"),
+    ("e2e", "self_repair::long::"),
     ("kubetest", "long_migration::"),
     ("kubetest", "shards::"),
     ("kubetest", "thousand::"),

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use jwt::Jwt;
 use server::config::{
     Auth, AuthToken, AutoCompaction, Background, Cluster, Features, QUOTA_BYTES_DEFAULT, Raft,
-    Requests, Storage, Transport, VersionHold,
+    Repair, Requests, Storage, Transport, VersionHold,
 };
 use tls::{Connector, Protocols};
 
@@ -282,6 +282,15 @@ pub(super) fn background(
         compact_hash_check_time,
         downgrade_check_time: given.duration("downgrade-check-time"),
     })
+}
+
+/// The search for damage, and its repair.
+pub(super) fn repair(given: &Given) -> Repair {
+    Repair {
+        is_enabled: given.bool("auto-repair"),
+        of_diverged: given.bool("repair-diverged"),
+        scrub_interval: given.duration("scrub-interval"),
+    }
 }
 
 /// `--feature-gates`

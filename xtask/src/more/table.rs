@@ -301,6 +301,20 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: false,
         member: Member::Test,
     },
+    // The time that a member needs to repair a database of 1 GB.
+    LongSuite {
+        name: "self-repair",
+        packages: &["e2e"],
+        only: &["self_repair::long::"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[("QUORATE_REPAIR_MB", "1000")],
+        at_once: 1,
+        rounds: 1,
+        test_max_s: 600,
+        only_without_budget: true,
+        member: Member::Release,
+    },
     // The full load on a Kubernetes API server, with Quorate and with etcd, and the figures of
     // both.
     LongSuite {

@@ -90,6 +90,7 @@ impl Store {
             file,
             mapping,
             passing: Arc::new(Passing::new(options.memory_bytes)),
+            damage: Arc::default(),
             page_size,
             high_water: meta.high_water,
         };

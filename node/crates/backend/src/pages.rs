@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use platform::{DiskFile, Mapping};
 
@@ -26,6 +26,8 @@ pub(crate) struct Pages {
     pub(crate) file: Arc<dyn DiskFile>,
     pub(crate) mapping: Arc<dyn Mapping>,
     pub(crate) passing: Arc<Passing>,
+    /// The first damage that a read of this file has found.
+    pub(crate) damage: Arc<OnceLock<String>>,
     pub(crate) page_size: usize,
     pub(crate) high_water: u64,
 }
@@ -113,8 +115,15 @@ impl Pages {
         self.mapping.peek(id * size, (count * size) as usize).map_err(Damage::Io)
     }
 
-    /// Converts damage to an error with the path of the file.
+    /// Converts damage to an error with the path of the file, and records it.
     pub(crate) fn explain(&self, damage: Damage) -> Error {
+        if let Damage::Page { page, what } = &damage {
+            let file = self.path.display();
+            let offset = page.saturating_mul(self.page_size as u64);
+            self.damage.get_or_init(|| {
+                format!("database {file} is damaged: page {page} (offset {offset}): {what}")
+            });
+        }
         explain(&self.path, self.page_size, damage)
     }
 

@@ -61,6 +61,11 @@ impl Backend {
         self.shared.layers().tree.applied
     }
 
+    /// Describes the first damaged page that any reader or the committer has found in this file.
+    pub fn damage(&self) -> Option<String> {
+        self.shared.layers().tree.pages.damage.get().cloned()
+    }
+
     /// Returns the file, after another one has durably taken its name.
     pub fn into_replaced(self) -> crate::ReplacedFile {
         crate::ReplacedFile::new(self.shared.layers().tree.pages.clone())

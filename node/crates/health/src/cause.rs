@@ -52,6 +52,8 @@ causes! {
     DiskHangs, Degraded, "repair or replace the disk, and restart or remove no other member meanwhile";
     DiskFails, Degraded, "free space on the disk, or repair it";
     DiskSlow, Degraded, "find out what else uses the disk, or move the member to a faster one";
+    Damaged, Degraded, "make the other members healthy; unless it then repairs itself, replace this member";
+    Repaired, Warning, "check the disk and the memory of this machine, then delete that file";
     PacketLoss, Warning, "check the links, the MTU and the firewall between the members";
     CpuThrottled, Warning, "raise or remove the CPU limit of the member, or reduce its load";
     FilesUsedUp, Warning, "find the client that leaks connections with `quorate top`, or raise the limit of open files";

@@ -38,6 +38,12 @@ pub fn encode(membership: &Membership) -> String {
     store.encode()
 }
 
+/// The members in a v2 store; none if it is invalid.
+#[must_use]
+pub fn members(bytes: &[u8]) -> Vec<Member> {
+    decode(bytes).map_or_else(Vec::new, |contents| contents.members.into_values().collect())
+}
+
 /// The parts of a v2 store that matter to this program.
 #[derive(Debug)]
 pub(crate) struct Contents {

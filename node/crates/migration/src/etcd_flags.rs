@@ -14,9 +14,12 @@ pub type Settings = BTreeMap<String, Option<String>>;
 /// The flags that no etcd has.
 pub const QUORATE_FLAGS: &[&str] = &[
     "auto-defrag",
+    "auto-repair",
     "hold-cluster-version",
     "index-cache-min-bytes",
     "quorate-membership-rule",
+    "repair-diverged",
+    "scrub-interval",
     "usage",
 ];
 

@@ -33,7 +33,7 @@
 //!
 //! ```text
 //!  transport                                               `Handle`
-//!  listener, server                                        the peer port and its routes
+//!  listener, server, repair                                the peer port and its routes
 //!  raft_intake, member_api, snapshot_receiver, request,    its handlers
 //!    response, duplicate_member
 //!  stream_writer, stream_reader, pipeline,                 the tasks of one peer
@@ -78,6 +78,7 @@ mod probe;
 mod prober;
 mod raft_intake;
 mod read_buffer;
+mod repair;
 mod request;
 mod resolver;
 mod response;
@@ -99,6 +100,7 @@ pub use config::{ClusterId, Config, Limits, Timeouts};
 pub use error::Error;
 pub use peer_client::{PeerClient, Versions};
 pub use probe::Probe;
+pub use repair::{RepairPort, Transfer};
 pub use slow_transfer::logging_slow_transfer;
 pub use stats::{StatsView, TransfersView};
 pub use traits::{

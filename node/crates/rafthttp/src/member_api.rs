@@ -16,11 +16,13 @@ use crate::config::ClusterId;
 use crate::leases;
 use crate::request::{Unread, allow, read_body};
 use crate::response::{Answer, Refused, json, put, refuse, text, whole, with_cluster_id};
-use crate::traits::{HashKv, PeerApi, Refusal};
+use crate::traits::{BoxFuture, HashKv, PeerApi, Refusal};
 use crate::version::{CLUSTER_ID_MISMATCH, header};
 
 /// The body of a request about leases or hashes. etcd: 64 KiB for leases, no limit for hashes.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
+
+type JsonHandler = fn(&dyn PeerApi, Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>>;
 
 /// Serves a [`PeerApi`] over HTTP.
 pub(crate) struct MemberApi {
@@ -69,6 +71,16 @@ impl MemberApi {
 
     /// `POST /quorate/membership`
     pub(crate) async fn membership(&self, request: Request<Incoming>) -> Answer {
+        self.post_json(request, |api, body| api.membership(body)).await
+    }
+
+    /// `POST /quorate/repair`
+    pub(crate) async fn repair(&self, request: Request<Incoming>) -> Answer {
+        self.post_json(request, |api, body| api.repair(body)).await
+    }
+
+    /// A request of a Quorate member of this cluster, whose JSON the member reads itself.
+    async fn post_json(&self, request: Request<Incoming>, handle: JsonHandler) -> Answer {
         if let Err(refused) = allow(request.method(), Method::POST) {
             return *refused;
         }
@@ -81,7 +93,7 @@ impl MemberApi {
             Ok(body) => body,
             Err(refused) => return *refused,
         };
-        let answer = match self.api.membership(body).await {
+        let answer = match handle(self.api.as_ref(), body).await {
             Ok(answer) => json(answer),
             Err(refusal) => refused(&refusal),
         };

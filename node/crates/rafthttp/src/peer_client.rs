@@ -183,17 +183,31 @@ impl PeerClient {
         cluster: ClusterId,
         body: Bytes,
     ) -> Result<Bytes, Error> {
-        const PATH: &str = "/quorate/membership";
+        self.post_json(url, "/quorate/membership", cluster, body).await
+    }
+
+    /// `POST /quorate/repair`. [`Error::Status`]: 404 from etcd and from earlier versions.
+    pub async fn repair(&self, url: &str, cluster: ClusterId, body: Bytes) -> Result<Bytes, Error> {
+        self.post_json(url, "/quorate/repair", cluster, body).await
+    }
+
+    async fn post_json(
+        &self,
+        url: &str,
+        path: &'static str,
+        cluster: ClusterId,
+        body: Bytes,
+    ) -> Result<Bytes, Error> {
         let peer = PeerUrl::parse(url)?;
-        let mut request = request(&peer, Method::POST, PATH, body)?;
+        let mut request = request(&peer, Method::POST, path, body)?;
         let headers = request.headers_mut();
         let json = HeaderValue::from_static("application/json");
         headers.insert(http::header::CONTENT_TYPE, json);
         let id = HeaderValue::try_from(cluster.to_string())
             .expect("hexadecimal digits are a valid header");
         headers.insert(header::CLUSTER_ID, id);
-        let answer = self.once(&peer, PATH, request).await?;
-        expect_ok(&peer, PATH, &answer)?;
+        let answer = self.once(&peer, path, request).await?;
+        expect_ok(&peer, path, &answer)?;
         Ok(answer.body)
     }
 

@@ -63,3 +63,24 @@ pub(crate) async fn read_body(
         whole.extend_from_slice(&data);
     }
 }
+
+/// The next bytes of a body with a database, or `None` at its end.
+pub(crate) async fn next_piece(
+    body: &mut Incoming,
+    stall: Duration,
+) -> Result<Option<Bytes>, String> {
+    loop {
+        let frame = tokio::time::timeout(stall, body.frame())
+            .await
+            .map_err(|_| format!("nothing arrived for {} ms", stall.as_millis()))?;
+        match frame {
+            None => return Ok(None),
+            Some(Err(error)) => return Err(chain(&error)),
+            Some(Ok(frame)) => {
+                if let Ok(data) = frame.into_data() {
+                    return Ok(Some(data));
+                }
+            }
+        }
+    }
+}

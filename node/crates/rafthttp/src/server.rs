@@ -70,6 +70,7 @@ impl Server {
             "/raft/probing" => raft_intake::probing(),
             "/members" => api.members(request.method()),
             "/quorate/membership" => api.membership(request).await,
+            "/quorate/repair" => api.repair(request).await,
             "/quorate/disks" => api.test_disks(request.method()).await,
             "/members/hashkv" => api.hash_kv(request).await,
             "/leases" | "/leases/internal" => api.leases(request).await,

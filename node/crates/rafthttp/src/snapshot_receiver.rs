@@ -16,8 +16,8 @@ use tokio::time::Instant;
 
 use crate::codec::{Decoder, StreamKind};
 use crate::config::Config;
-use crate::error::chain;
 use crate::peers::Peers;
+use crate::request;
 use crate::sender::{OTHER_MEMBER, Sender};
 use crate::snapshot_sender::snapshot_index;
 use crate::traits::{Raft, SnapshotStore};
@@ -198,19 +198,5 @@ async fn next_piece(
     receiver: &SnapshotReceiver,
     body: &mut Incoming,
 ) -> Result<Option<Bytes>, String> {
-    let limit = receiver.config.timeouts.snapshot_stall;
-    loop {
-        let frame = tokio::time::timeout(limit, body.frame())
-            .await
-            .map_err(|_| format!("nothing arrived for {} ms", limit.as_millis()))?;
-        match frame {
-            None => return Ok(None),
-            Some(Err(error)) => return Err(chain(&error)),
-            Some(Ok(frame)) => {
-                if let Ok(data) = frame.into_data() {
-                    return Ok(Some(data));
-                }
-            }
-        }
-    }
+    request::next_piece(body, receiver.config.timeouts.snapshot_stall).await
 }

@@ -52,7 +52,10 @@ pub(crate) async fn send(
     );
     peer.stats.snapshot_sent.begin();
     let in_flight = InFlight { peer: peer.clone(), started, ended: false };
-    let posted = logging_slow_transfer(total_bytes, post(&caller, &url, &message, source)).await;
+    let mut head = BytesMut::new();
+    put_sized(&message, &mut head);
+    let posting = post(&caller, &url, PATH, head.freeze(), source);
+    let posted = logging_slow_transfer(total_bytes, posting).await;
     in_flight.end(posted.is_ok());
     match posted {
         Ok(()) => {
@@ -144,34 +147,34 @@ impl Drop for InFlight {
     }
 }
 
-async fn post(
+/// Posts `head` and then a database, and expects 204.
+pub(crate) async fn post(
     caller: &Caller,
     url: &PeerUrl,
-    message: &Message,
+    path: &'static str,
+    head: Bytes,
     source: Box<dyn SnapshotSource>,
 ) -> Result<(), Error> {
     let progress = Arc::new(Mutex::new(Progress { at: Instant::now(), sent: false, failed: None }));
-    let mut head = BytesMut::new();
-    put_sized(message, &mut head);
     let body = SnapshotBody {
-        head: Some(head.freeze()),
+        head: Some(head),
         reading: Reading::Idle(source),
         progress: progress.clone(),
     };
-    let request = caller.post_request(url, PATH, "application/octet-stream", body);
+    let request = caller.post_request(url, path, "application/octet-stream", body);
     let exchange = async {
         let answer = caller.client.send_once(url, request).await?;
         let (head, body) = answer.into_parts();
-        let text = read_whole(body, ANSWER_BYTES_MAX, url, PATH).await?;
-        check_post(&caller.config, url.with(PATH), head.status, &head.headers, &text)
+        let text = read_whole(body, ANSWER_BYTES_MAX, url, path).await?;
+        check_post(&caller.config, url.with(path), head.status, &head.headers, &text)
     };
     let outcome = tokio::select! {
         outcome = exchange => outcome,
-        waited = stalled(&progress, &caller.config.timeouts) => Err(Error::Timeout { url: url.with(PATH), waited }),
+        waited = stalled(&progress, &caller.config.timeouts) => Err(Error::Timeout { url: url.with(path), waited }),
     };
     // An error of the reader is the cause of the broken connection.
     match (outcome, progress.lock().failed.take()) {
-        (Err(_), Some(reason)) => Err(Error::Source { url: url.with(PATH), reason }),
+        (Err(_), Some(reason)) => Err(Error::Source { url: url.with(path), reason }),
         (outcome, _) => outcome,
     }
 }

@@ -72,6 +72,12 @@ pub trait PeerApi: Send + Sync + 'static {
     /// follower has authorized the call.
     fn membership(&self, request: Bytes) -> BoxFuture<'static, Answer<Bytes>>;
 
+    /// `POST /quorate/repair`: a request that concerns the repair of a member's database, in JSON
+    /// defined by `server`. etcd has no such path.
+    fn repair(&self, _request: Bytes) -> BoxFuture<'static, Answer<Bytes>> {
+        Box::pin(async { Err(Refusal::text(StatusCode::NOT_FOUND, "404 page not found")) })
+    }
+
     /// `POST /quorate/disks`: writes the log and the database, and returns the errors that `Status`
     /// would report about this member. etcd has no such path.
     fn test_disks(&self) -> BoxFuture<'static, Answer<Vec<String>>> {

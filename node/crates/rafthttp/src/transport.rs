@@ -24,7 +24,7 @@ use crate::snapshot_sender::Report;
 use crate::stats::StatsView;
 use crate::traits::{PeerApi, Raft, SnapshotSource, SnapshotStore};
 use crate::url;
-use crate::{pipeline, prober, snapshot_sender, stream_reader};
+use crate::{pipeline, prober, repair, snapshot_sender, stream_reader};
 
 /// A handle to the transport of one member, cheap to clone. Its functions may be called from any
 /// thread, and none blocks.
@@ -194,6 +194,25 @@ impl Handle {
             }
             _ => tracing::warn!(remote_peer_id = %to, "no such peer to send a snapshot to"),
         }
+    }
+
+    /// Sends a database to the [`crate::RepairPort`] of a member, with the token of its request. Raft
+    /// is not involved.
+    ///
+    /// # Errors
+    /// The member is not a peer, waits for no database with this token, or the transfer fails.
+    pub async fn send_for_repair(
+        &self,
+        to: MemberId,
+        token: u64,
+        source: Box<dyn SnapshotSource>,
+    ) -> Result<(), Error> {
+        // The URLs of a remote come from its own requests, and not from the membership.
+        let peer = self.parts.peers.find(to).filter(|peer| !peer.remote);
+        let url = peer.ok_or(Error::NoUrl { what: "the database" })?.pick_url();
+        let head = token.to_be_bytes().to_vec().into();
+        let caller = &self.parts.snapshots;
+        snapshot_sender::post(caller, &url, repair::DATABASE_PATH, head, source).await
     }
 
     /// Adds a peer and dials it. An existing peer and this member itself are ignored; a remote

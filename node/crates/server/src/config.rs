@@ -41,6 +41,7 @@ pub struct Config {
     pub auth: Auth,
     pub background: Background,
     pub features: Features,
+    pub repair: Repair,
 }
 
 /// The identity of this member, the cluster that it starts in, and the rules for membership changes.
@@ -176,6 +177,17 @@ pub struct Background {
     pub compact_hash_check_time: Duration,
     /// `--downgrade-check-time`; with zero, a completed downgrade does not end automatically
     pub downgrade_check_time: Duration,
+}
+
+/// The search for damage in the database, and its repair from a peer.
+#[derive(Debug, Clone)]
+pub struct Repair {
+    /// `--auto-repair`
+    pub is_enabled: bool,
+    /// `--repair-diverged`
+    pub of_diverged: bool,
+    /// `--scrub-interval`; zero: off
+    pub scrub_interval: Duration,
 }
 
 /// The gates of `--feature-gates` that have an effect.
@@ -378,6 +390,16 @@ impl Default for Auth {
             auth_token_ttl: Duration::from_secs(300),
             bcrypt_cost: 10,
             client_cert_auth: false,
+        }
+    }
+}
+
+impl Default for Repair {
+    fn default() -> Self {
+        Self {
+            is_enabled: true,
+            of_diverged: false,
+            scrub_interval: Duration::from_secs(24 * 3600),
         }
     }
 }

@@ -5,7 +5,8 @@
 //!
 //! Each module uses only modules above it in this list:
 //!
-//! - `version_hold`, [`config`], `log_window`, [`request_text`]: the configuration, and helpers.
+//! - `version_hold`, [`config`], `damage`, `log_window`, [`request_text`]: the configuration, and
+//!   helpers.
 //! - [`state`]: the shared state of the threads: the stores, the progress of raft, information
 //!   about peers.
 //! - [`metrics`]: counters and histograms, and the text format of `/metrics`.
@@ -13,6 +14,7 @@
 //! - [`loops`]: the threads raft loop, WAL writer, applier and committer, and the raft clients.
 //! - [`reconfig_check`]: the strict check of membership changes, which raft calls on the leader.
 //! - [`peers`]: requests and raft messages to and from other members.
+//! - [`repair`]: replaces a damaged database by that of a peer, before the member starts.
 //! - [`member`]: the operations that clients and peers request, such as proposals, lease renewals,
 //!   membership changes and downgrades.
 //! - [`background`]: tasks for the cluster version, expired leases, compactions, corruption checks.
@@ -29,6 +31,7 @@
 pub mod background;
 pub mod bootstrap;
 pub mod config;
+mod damage;
 mod index_cache;
 mod log_window;
 pub mod loops;
@@ -36,12 +39,14 @@ pub mod member;
 mod metrics;
 mod peers;
 pub mod reconfig_check;
+pub mod repair;
 pub mod request_text;
 pub mod start;
 mod state;
 mod version_hold;
 
 pub use self::metrics::process::count_dropped_log_lines;
+pub use damage::Damage;
 pub use loops::raft_client::RaftClient;
 pub use member::{Member, from_mvcc};
 pub use platform::give_way;

@@ -190,7 +190,8 @@ pub fn start(
 
     let cache_files = Files::new(surroundings.disk.clone(), config.storage.clone());
     let index_cache = IndexCache::new(cache_files, loaded_cache);
-    let member = create_member(config, &shared, checker, peers, index_cache);
+    let member =
+        create_member(config, &shared, checker, peers, index_cache, surroundings.disk.clone());
     let _inside = shared.runtime.enter();
     for listener in peer_listeners {
         member.peers.serve(listener)?;
@@ -539,6 +540,7 @@ fn create_member(
     reconfig_checker: Arc<ReconfigChecker>,
     peers: Peers,
     index_cache: IndexCache,
+    disk: Arc<dyn Disk>,
 ) -> Arc<Member> {
     let member = Arc::new(Member {
         id: shared.id,
@@ -570,6 +572,8 @@ fn create_member(
         verified_tokens: VerifiedTokens::default(),
         checkpointing: tokio::sync::RwLock::default(),
         caught_up_with: 0.into(),
+        repair_transfers: Mutex::default(),
+        disk,
     });
     assert!(shared.member.set(Arc::downgrade(&member)).is_ok(), "the member is set once");
     shared.peer_api.set(&member, shared.own_client.clone());

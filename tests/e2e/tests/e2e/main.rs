@@ -40,6 +40,7 @@ mod profiles;
 mod proxies;
 mod recover;
 mod released;
+mod self_repair;
 mod sick_members;
 mod size;
 mod slow_disk;

@@ -7,7 +7,7 @@ mod hold;
 mod long;
 mod mirror;
 mod page;
-mod scenario;
+pub(crate) mod scenario;
 mod world;
 
 use scenario::{Form, Procedure};

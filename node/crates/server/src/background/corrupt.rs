@@ -5,6 +5,8 @@
 //! etcd, the alarm stops all writes, but not reads. The `compare_…` functions depend on the hashes
 //! only.
 //!
+//! With `--repair-diverged`, a member that alone differs stops for its repair instead.
+//!
 //! A false alarm stops the cluster, so a hash that correct members need not share is no evidence
 //! ([`KeyValueHash::is_comparable`]). That concerns only a store without keys.
 
@@ -19,36 +21,7 @@ use raftpb::MemberId;
 
 use crate::loops::raft_client::RaftClient;
 use crate::member::Member;
-use crate::peers::NO_KEYS_TO_HASH;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct PeerHash {
-    id: MemberId,
-    /// The current revision of its store.
-    revision: i64,
-    hash: u32,
-    compact_revision: i64,
-}
-
-impl PeerHash {
-    /// A peer sends no hash of a revision without keys. If this member has keys there, that proves a
-    /// difference, because no compaction changes which keys are live. Returns a hash that shows it.
-    fn of_refusal(id: MemberId, error: &rafthttp::Error, ours: KeyValueHash) -> Option<PeerHash> {
-        let has_no_keys =
-            matches!(error, rafthttp::Error::Status { body, .. } if body.contains(NO_KEYS_TO_HASH));
-        (has_no_keys && ours.has_keys).then_some(PeerHash {
-            id,
-            revision: ours.revision,
-            hash: !ours.hash,
-            compact_revision: ours.compact_revision,
-        })
-    }
-
-    /// Whether this hash of the same revision must be equal to `ours`.
-    fn is_comparable(&self, ours: KeyValueHash) -> bool {
-        ours.is_comparable() && self.compact_revision == ours.compact_revision
-    }
-}
+use crate::member::hashes::PeerHash;
 
 /// The leader's periodic check: returns the first corrupt member, as etcd does. `before` and
 /// `after` are the leader's hashes before and after a linearizable read, `revision` is the current
@@ -153,42 +126,37 @@ fn compare_at_start(
 }
 
 impl Member {
-    /// The hash at the current revision, and those of the peers.
-    async fn all_hashes(&self) -> Result<(KeyValueHash, Vec<PeerHash>), api::Error> {
-        /// A peer may have a slower disk, or less of its database in memory.
-        const PEER_SLOWER: u32 = 4;
-        let began = Instant::now();
-        let (ours, _) = self.hash_kv(0).await?;
-        let peers = self.peer_hashes(ours, PEER_SLOWER * began.elapsed());
-        Ok((ours, peers.await))
+    /// Raises the alarm for the members that differ at a revision, unless one stops for its repair.
+    async fn on_difference(&self, raft_client: &RaftClient, ids: &[MemberId], revision: i64) {
+        if self.config.repair.of_diverged && self.lets_diverged_leave(ids, revision).await {
+            return;
+        }
+        for id in ids {
+            self.raise_corrupt(raft_client, *id).await;
+        }
     }
 
-    /// `reading`: the time that a peer may need to read its database.
-    async fn peer_hashes(&self, ours: KeyValueHash, reading: Duration) -> Vec<PeerHash> {
-        let revision = ours.revision;
-        let cluster = self.state.get().cluster.get();
-        let others = || cluster.members().filter(|other| other.id != self.id);
-        // Each peer has its share of the time, so that one without a response does not use all of
-        // it.
-        let share = self.config.raft.request_timeout()
-            / u32::try_from(others().count().max(1)).unwrap_or(u32::MAX);
-        let mut hashes = Vec::new();
-        for other in others() {
-            let deadline = Instant::now() + share + reading;
-            match self.peers.hash_kv(&other.peer_urls, revision, deadline).await {
-                Ok(response) => hashes.push(PeerHash {
-                    id: other.id,
-                    revision: response.revision,
-                    hash: response.hash,
-                    compact_revision: response.compact_revision,
-                }),
-                Err(error) => {
-                    tracing::warn!(peer = %other.id, revision, %error, "a peer returned no hash");
-                    hashes.extend(PeerHash::of_refusal(other.id, &error, ours));
-                }
+    /// Lets the one member in `ids` compare itself with the others. Returns whether it is out of
+    /// service now.
+    async fn lets_diverged_leave(&self, ids: &[MemberId], revision: i64) -> bool {
+        let &[id] = ids else { return false };
+        if id == MemberId(0) {
+            return false;
+        }
+        // The periodic check names a follower also if it is the leader that differs.
+        let mut left = self.leave_if_diverged(revision).await;
+        if left.is_err() && id != self.id {
+            left = self.peers.request_comparison(id, revision).await;
+        }
+        match &left {
+            Ok(()) => {
+                tracing::warn!(member = %id, revision, "found data inconsistency; the member that differs is out of service until it is repaired")
+            }
+            Err(reason) => {
+                tracing::error!(member = %id, revision, reason, "found data inconsistency; the member that differs is not repaired")
             }
         }
-        hashes
+        left.is_ok()
     }
 
     async fn raise_corrupt(&self, raft_client: &RaftClient, id: MemberId) {
@@ -222,7 +190,7 @@ const LONG_CHECK: Duration = Duration::from_secs(2);
 pub async fn initial_check(member: &Member) -> Result<()> {
     let mut until = None;
     let (ours, differ, start) = loop {
-        let mut hashes = std::pin::pin!(member.all_hashes());
+        let mut hashes = std::pin::pin!(member.all_hashes(0));
         let (ours, peers) = match tokio::time::timeout(LONG_CHECK, &mut hashes).await {
             Ok(hashes) => hashes?,
             Err(_) => {
@@ -238,6 +206,7 @@ pub async fn initial_check(member: &Member) -> Result<()> {
         let all_answered = peers.len() + 1 >= members;
         // From the end of the first round, which takes long with a large database.
         let until = *until.get_or_insert_with(|| Instant::now() + WAIT_FOR_PEERS);
+        member.note_divergence(ours, &peers);
         if start == Start::Allowed || all_answered || Instant::now() > until {
             break (ours, differ, start);
         }
@@ -286,13 +255,45 @@ pub(crate) async fn check_periodically(member: Arc<Member>, raft_client: Arc<Raf
 }
 
 async fn check_once(member: &Member, raft_client: &RaftClient) -> Result<(), api::Error> {
-    let (before, peers) = member.all_hashes().await?;
+    let (before, peers) = member.all_hashes(0).await?;
     raft_client.linearizable_read().await?;
     let (after, revision) = member.hash_kv(0).await?;
     if let Some(id) = compare_periodic(member.id, before, after, revision, &peers) {
-        member.raise_corrupt(raft_client, id).await;
+        member.on_difference(raft_client, &[id], before.revision).await;
     }
     tracing::info!(number_of_peers_checked = peers.len(), "finished peer corruption check");
+    Ok(())
+}
+
+/// Compares the hashes at the current revision, for the scrub of the leader. The scrub runs by
+/// default, so it stops the writes only where a flag or a feature gate asks for such checks.
+pub(super) async fn compare_current(
+    member: &Member,
+    raft_client: &RaftClient,
+) -> Result<(), api::Error> {
+    let (ours, peers) = member.all_hashes(0).await?;
+    let members = member.state.get().cluster.get().members().count();
+    let config = &member.config;
+    let may_raise_alarm = config.repair.of_diverged
+        || config.features.compact_hash_check
+        || !config.background.corrupt_check_time.is_zero();
+    let revision = ours.revision;
+    match compare_compaction(member.id, ours, &peers, members) {
+        Compared::Equal => tracing::info!(revision, "the scrub found equal hashes on all members"),
+        Compared::Incomplete => {
+            tracing::info!(revision, "the scrub could not compare the hashes of all members");
+        }
+        Compared::Differ(ids) if may_raise_alarm => {
+            member.on_difference(raft_client, &ids, revision).await;
+        }
+        Compared::Differ(ids) => {
+            tracing::error!(
+                revision,
+                "the scrub found data inconsistency; compare the members with `etcdctl endpoint hashkv --cluster`"
+            );
+            member.lets_diverged_leave(&ids, revision).await;
+        }
+    }
     Ok(())
 }
 
@@ -338,9 +339,7 @@ pub(crate) async fn check_compactions(member: Arc<Member>, raft_client: Arc<Raft
                     checked = ours.revision;
                 }
                 Compared::Differ(ids) => {
-                    for id in ids {
-                        member.raise_corrupt(&raft_client, id).await;
-                    }
+                    member.on_difference(&raft_client, &ids, ours.revision).await;
                 }
             }
             break;
@@ -378,6 +377,7 @@ impl IncompleteRounds {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::peers::NO_KEYS_TO_HASH;
 
     const LEADER: MemberId = MemberId(1);
 

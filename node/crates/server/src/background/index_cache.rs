@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use marks::mark;
 use mvcc::{CacheError, Difference};
 
+use crate::damage::Damage;
 use crate::member::Member;
 
 /// How often the index and its cache are checked.
@@ -77,6 +78,7 @@ pub(super) async fn compare_with_records(member: Arc<Member>) {
             // beginning.
             Ok(Ok(None)) => pause = INTERVAL.max(began.elapsed() * PAUSE_FACTOR),
             Ok(Err(error)) => {
+                member.state.get().note_error(&error);
                 let reason = format!("comparing the key index with the database failed: {error}");
                 return member.lifecycle.fatal(reason);
             }
@@ -88,7 +90,8 @@ pub(super) async fn compare_with_records(member: Arc<Member>) {
 fn report(member: &Member, difference: &Difference, took: Duration) {
     // With a contradiction, reads may return wrong results. No read returns a stale record, so the
     // member can continue with those.
-    if difference.contradictions > 0 {
+    if let Some(damage) = Damage::of_difference(difference) {
+        member.state.get().set_damage(damage);
         member.lifecycle.fatal(format!(
             "the key index from the cache differs from the database in {} records: the database was edited or is damaged. At its next start the member builds the index from the database; then compare it with the others (`etcdctl endpoint hashkv --cluster`)",
             difference.contradictions

@@ -10,6 +10,8 @@ mod forwarded_changes;
 mod health;
 mod index_cache;
 mod reclaim;
+mod repair;
+mod scrub;
 mod versions;
 
 use std::sync::Arc;
@@ -55,6 +57,9 @@ pub fn start(
     spawn(member, sync_watchers(m()));
     spawn(member, corrupt::check_periodically(m(), c()));
     spawn(member, corrupt::check_compactions(m(), c()));
+    spawn(member, repair::watch_for_damage(m()));
+    spawn(member, repair::watch_kept_database(m()));
+    spawn(member, scrub::run(m(), c()));
     if let Some(hold) = member.config.cluster.version_hold.clone() {
         spawn(member, versions::log_hold(m(), hold));
     }
@@ -262,6 +267,7 @@ async fn sync_watchers(member: Arc<Member>) {
         match tokio::task::spawn_blocking(step).await {
             Ok(Ok(())) => wake.notified().await,
             Ok(Err(error)) => {
+                member.state.get().note_error(&error);
                 member.lifecycle.fatal(format!("reading for watchers failed: {error}"));
                 return;
             }

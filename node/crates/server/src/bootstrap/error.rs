@@ -63,6 +63,8 @@ pub enum Error {
         "--force-new-cluster: according to the log in {wal}, member {id} is not a member of the cluster: it was removed, or has never received the log. Use the disk of another member"
     )]
     NotListed { id: MemberId, wal: PathBuf },
+    #[error("{damage}. The automatic repair has failed: {reason}")]
+    NotRepaired { damage: String, reason: String },
     #[error(transparent)]
     Wal(#[from] wal::Error),
     #[error(transparent)]
@@ -86,7 +88,7 @@ impl Error {
 
 /// Returns what to do with a data directory from which this member cannot start. With
 /// `--force-new-cluster` there is no other member from which it could get the data again.
-pub(super) fn replacement(config: &Config) -> String {
+pub(crate) fn replacement(config: &Config) -> String {
     let restore = format!(
         "keep it, and create a new cluster from a backup or from its database: `etcdutl snapshot restore {} --skip-hash-check --data-dir NEW_DIRECTORY`",
         config.storage.database_path().display()

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use apply::Applier;
 use backend::{Backend, Committer, Writer};
 use marks::mark;
-use membership::Membership;
+use membership::{Cluster, Membership};
 use mvcc::{Arrived, Indexed};
 use platform::Disk;
 use raftpb::Snapshot;
@@ -94,12 +94,32 @@ fn open_received(
 ) -> Result<CheckedDatabase, Error> {
     let unusable = unusable(received);
     let opened = open_backend_at(disk, &config.storage, received);
-    let (backend, writer, mut committer) = opened.map_err(|error| unusable(error.to_string()))?;
+    let (backend, writer, committer) = opened.map_err(|error| unusable(error.to_string()))?;
     check_index(&backend, index).map_err(&unusable)?;
-    let indexed =
-        index::rebuild(&mut committer, arrived).map_err(|error| unusable(error.to_string()))?;
-    let stored = apply::check_database(&backend.view(), apply_config(config)?.lease)
-        .map_err(|error| unusable(error.to_string()))?;
+    read_all(config, writer, committer, arrived).map_err(|error| unusable(error.to_string()))
+}
+
+/// Checks a database that was fetched for a repair, and returns its stores. The file is not changed.
+pub(crate) fn open_fetched(
+    disk: &Arc<dyn Disk>,
+    config: &Config,
+    fetched: &Path,
+    arrived: Arrived,
+) -> Result<Applier, Error> {
+    let (_, writer, committer) = open_backend_at(disk, &config.storage, fetched)?;
+    let checked = read_all(config, writer, committer, arrived)?;
+    let cluster = Arc::new(Cluster::new(checked.stored));
+    Ok(Applier::open_indexed(checked.indexed, checked.writer, cluster, apply_config(config)?)?)
+}
+
+fn read_all(
+    config: &Config,
+    writer: Writer,
+    mut committer: Committer,
+    arrived: Arrived,
+) -> Result<CheckedDatabase, Error> {
+    let indexed = index::rebuild(&mut committer, arrived)?;
+    let stored = apply::check_database(&committer.backend().view(), apply_config(config)?.lease)?;
     Ok(CheckedDatabase { indexed, writer, committer, stored })
 }
 

@@ -34,10 +34,12 @@ use membership::Membership;
 use platform::Disk;
 
 pub use crate::bootstrap::bootstrapped::{Bootstrapped, Source};
+pub(crate) use crate::bootstrap::database::apply_config;
 pub use crate::bootstrap::database::quota;
 pub use crate::bootstrap::error::Error;
+pub(crate) use crate::bootstrap::error::replacement;
 pub(crate) use crate::bootstrap::install_database::{
-    CheckedDatabase, check_received, install_received,
+    CheckedDatabase, check_received, install_received, open_fetched,
 };
 pub use crate::bootstrap::progress::progress;
 pub(crate) use crate::bootstrap::progress::set_progress;

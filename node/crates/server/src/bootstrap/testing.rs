@@ -18,7 +18,7 @@ pub(crate) fn config() -> Config {
     config
 }
 
-pub(super) fn seed(config: &Config) -> Membership {
+pub(crate) fn seed(config: &Config) -> Membership {
     let by_name = config.cluster.peer_urls_by_name();
     let mut membership = Membership::seed(&by_name, &config.cluster.initial_cluster_token, 1)
         .expect("a cluster of one");
@@ -32,18 +32,18 @@ pub(crate) fn new_member(disk: &Arc<dyn Disk>) -> Bootstrapped {
     bootstrap(disk, &config(), Start::New(seed(&config()))).expect("a first start")
 }
 
-pub(super) fn restart(disk: &Arc<dyn Disk>) -> Result<Bootstrapped, Error> {
+pub(crate) fn restart(disk: &Arc<dyn Disk>) -> Result<Bootstrapped, Error> {
     bootstrap(disk, &config(), Start::Restart)
 }
 
-pub(super) fn metadata(index: u64) -> SnapshotMetadata {
+pub(crate) fn metadata(index: u64) -> SnapshotMetadata {
     let id = seed(&config()).local_id().0;
     let conf_state = Some(ConfState { voters: vec![id], ..ConfState::default() });
     SnapshotMetadata { conf_state, index, term: 1 }
 }
 
 /// Writes a snapshot at this index, and the commit index, as the WAL writer does.
-pub(super) fn save_snapshot(bootstrapped: &mut Bootstrapped, index: u64) {
+pub(crate) fn save_snapshot(bootstrapped: &mut Bootstrapped, index: u64) {
     let metadata = metadata(index);
     let record = SnapshotRecord { index, term: 1, conf_state: metadata.conf_state.clone() };
     let snapshot = Snapshot { metadata: Some(metadata), ..Snapshot::default() };
@@ -55,7 +55,7 @@ pub(super) fn save_snapshot(bootstrapped: &mut Bootstrapped, index: u64) {
 }
 
 /// Writes a database with this applied index, as a leader would send it.
-pub(super) fn received_database(disk: &Arc<dyn Disk>, path: &Path, index: u64) {
+pub(crate) fn received_database(disk: &Arc<dyn Disk>, path: &Path, index: u64) {
     let (backend, mut writer, mut committer) =
         Backend::open(disk.clone(), path, backend::Options::default()).expect("a database");
     let conf_state = metadata(index).conf_state.expect("created above");

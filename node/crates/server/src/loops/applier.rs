@@ -190,7 +190,12 @@ impl ApplierLoop {
             let outcome = self
                 .applier
                 .apply_entry(entry, &|id| self.publisher.is_local(id), now)
-                .map_err(|error| error.to_string())?;
+                .map_err(|error| {
+                if let apply::Fatal::Mvcc { error, .. } = &error {
+                    self.state.get().note_error(error);
+                }
+                error.to_string()
+            })?;
             // This includes the wait for space, and `follow` of the previous entry: the clock is
             // read only once for each entry.
             let ended = Instant::now();

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use apply::Applier;
 use backend::Committer;
 use marks::mark;
-use mvcc::Arriving;
+use mvcc::{Arrived, Arriving};
 use parking_lot::Mutex;
 use platform::Disk;
 use raftpb::{MemberId, Snapshot};
@@ -66,6 +66,13 @@ pub(crate) enum Rejected {
 pub(crate) struct Incoming {
     pub file: DatabaseReceiver,
     arrival: Arriving,
+}
+
+impl Incoming {
+    /// The file after its last byte, and what was read of it on the way.
+    pub(crate) fn complete(self) -> (DatabaseReceiver, Arrived) {
+        (self.file, self.arrival.finish())
+    }
 }
 
 /// The received databases of a member.
@@ -127,8 +134,7 @@ impl ReceivedDatabases {
         local: MemberId,
     ) -> Result<PathBuf, Rejected> {
         let index = snapshot.index();
-        let receiver = incoming.file;
-        let arrived = incoming.arrival.finish();
+        let (receiver, arrived) = incoming.complete();
         tracing::info!(
             index,
             read_leaves = arrived.leaves.count(),

@@ -4,14 +4,17 @@ pub mod access;
 mod changes;
 mod defragment;
 pub(crate) mod downgrade;
+pub(crate) mod hashes;
 mod health;
 mod leases;
 mod metrics;
 pub(crate) mod peer_api;
 pub mod removed_member;
+mod repair;
 mod storage_test;
 mod timeout_reason;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -20,7 +23,7 @@ use api::etcdserverpb as pb;
 use apply::quota::Quota;
 use backend::Backend;
 use marks::mark;
-use platform::Clock;
+use platform::{Clock, Disk};
 use raftpb::MemberId;
 use tokio::sync::watch;
 
@@ -72,6 +75,9 @@ pub struct Member {
     pub(crate) checkpointing: tokio::sync::RwLock<()>,
     /// The number of leader changes before the last [`Member::catch_up`].
     pub(crate) caught_up_with: AtomicU64,
+    /// The peers to which the database is being sent for their repair.
+    pub(crate) repair_transfers: parking_lot::Mutex<BTreeSet<MemberId>>,
+    pub(crate) disk: Arc<dyn Disk>,
 }
 
 /// Whether a proposal was applied, with any result.

@@ -10,6 +10,7 @@
 //! | `POST /members/promote/<id>` | `MemberPromote` | this member, with the client's token in the header `Authorization`, as in etcd |
 //! | `POST /quorate/membership` | `MemberAdd`, `MemberRemove`, `MemberUpdate`, `MemberPromote` | the sender, before it forwards the request |
 //! | `POST /quorate/disks` | the test before a membership change | not checked, because it changes nothing |
+//! | `POST /quorate/repair` | no client: see `peers/repair.rs` | not checked, because the sender receives no data and cannot stop a member that agrees with its peers |
 //! | `GET /members/hashkv` | no client: members compare their data | not checked, because the response is a hash |
 //!
 //! Without TLS, anyone who can reach the peer port can therefore change the membership. `SECURITY.md`
@@ -26,6 +27,7 @@ use raftpb::MemberId;
 use crate::loops::raft_client::RaftClient;
 use crate::member::Member;
 use crate::member::access::Credentials;
+use crate::peers::repair;
 
 /// etcd's text for a lease that does not exist.
 const LEASE_NOT_FOUND: &str = "lease not found";
@@ -103,6 +105,25 @@ impl PeerApi for MemberApi {
                     Err(Refusal::text(http::StatusCode::BAD_REQUEST, "error unmarshalling request"))
                 }
             }
+        })
+    }
+
+    fn repair(&self, request: Bytes) -> BoxFuture<'static, Answer<Bytes>> {
+        let found = self.get();
+        Box::pin(async move {
+            let (member, raft_client) = found?;
+            let refusal = |text| Refusal::text(http::StatusCode::BAD_REQUEST, text);
+            let request = repair::Request::decode(&request)
+                .ok_or_else(|| refusal("error unmarshalling request".to_owned()))?;
+            match request {
+                repair::Request::Send { to, token } => {
+                    member.send_for_repair(&raft_client, to, token).await.map_err(refusal)?;
+                }
+                repair::Request::Compare { revision } => {
+                    member.leave_if_diverged(revision).await.map_err(refusal)?;
+                }
+            }
+            Ok(Bytes::from_static(b"{}"))
         })
     }
 

@@ -6,6 +6,7 @@ pub(crate) mod changes_to_test;
 pub(crate) mod inbound;
 mod metrics;
 pub(crate) mod outbound;
+pub(crate) mod repair;
 mod serving;
 pub(crate) mod snapshots;
 mod storage_test;

@@ -64,8 +64,7 @@ impl Outbound for RaftOutbound {
             });
             return;
         };
-        let source =
-            DatabaseSource { snapshot: Arc::new(snapshot), sent: 0, runtime: self.runtime.clone() };
+        let source = DatabaseSource::new(snapshot, self.runtime.clone());
         self.handle.send_snapshot(message, Box::new(source));
     }
 }
@@ -114,10 +113,16 @@ impl Heartbeats {
 }
 
 /// Reads a pinned database in chunks.
-struct DatabaseSource {
+pub(super) struct DatabaseSource {
     snapshot: Arc<Pinned>,
     sent: u64,
     runtime: tokio::runtime::Handle,
+}
+
+impl DatabaseSource {
+    pub(super) fn new(snapshot: Pinned, runtime: tokio::runtime::Handle) -> DatabaseSource {
+        DatabaseSource { snapshot: Arc::new(snapshot), sent: 0, runtime }
+    }
 }
 
 impl SnapshotSource for DatabaseSource {

@@ -7,7 +7,7 @@ pub(crate) mod peer_diagnostics;
 pub(crate) mod progress;
 pub(crate) mod running_clock;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use auth::Auth;
 use backend::Backend;
@@ -17,6 +17,8 @@ use mvcc::Mvcc;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
+use crate::damage::{self, Damage};
+
 /// The stores of one database.
 pub struct State {
     pub backend: Backend,
@@ -25,6 +27,8 @@ pub struct State {
     pub cluster: Arc<Cluster>,
     pub alarms: Arc<apply::Alarms>,
     pub auth: Arc<Auth>,
+    /// Damage that the stores do not record themselves.
+    found: OnceLock<Damage>,
 }
 
 impl State {
@@ -37,6 +41,26 @@ impl State {
             cluster: applier.cluster().clone(),
             alarms: applier.alarms().clone(),
             auth: applier.auth().clone(),
+            found: OnceLock::new(),
+        }
+    }
+
+    /// What is known to be wrong with this database.
+    pub(crate) fn damage(&self) -> Option<Damage> {
+        let missing = || self.mvcc.contradiction().map(|error| error.to_string());
+        let recorded = self.backend.damage().or_else(missing);
+        recorded.map(Damage::Structure).or_else(|| self.found.get().cloned())
+    }
+
+    /// Records damage, unless some is known already.
+    pub(crate) fn set_damage(&self, damage: Damage) {
+        let _ = self.found.set(damage);
+    }
+
+    /// Records an error of the key-value store, if it proves damage.
+    pub(crate) fn note_error(&self, error: &mvcc::Error) {
+        if damage::is_in_store(error) {
+            self.set_damage(Damage::Structure(error.to_string()));
         }
     }
 

@@ -351,7 +351,7 @@ fn urls(world: &World) -> Vec<String> {
 }
 
 /// Prints a line, and appends it to the file of `QUORATE_FIGURES`, which `make more` prints.
-fn figure(line: &str) {
+pub(crate) fn figure(line: &str) {
     eprintln!("{line}");
     if let Some(path) = std::env::var_os("QUORATE_FIGURES") {
         let file = std::fs::File::options().create(true).append(true).open(path);

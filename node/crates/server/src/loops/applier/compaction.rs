@@ -115,6 +115,7 @@ impl Compaction {
         }
         let mvcc = mvcc.clone();
         let lifecycle = self.lifecycle.clone();
+        let state = self.state.get();
         self.hasher = Some(self.runtime.spawn_blocking(move || {
             // A panic would leave the hash taken and all compactions waiting, so it stops the
             // member.
@@ -126,6 +127,7 @@ impl Compaction {
                     // records.
                     Ok(false) => return,
                     Err(error) => {
+                        state.note_error(&error);
                         lifecycle.fatal(format!("hashing before a compaction failed: {error}"));
                         return;
                     }

@@ -1,0 +1,154 @@
+//! The peer port of a member that waits for a database to repair its own.
+//!
+//! No route returns a database. The member asks a peer for one, with a random token, and the peer
+//! posts the token and the database to the URL that the membership has for that member. So only a
+//! process that could also receive a raft snapshot gets the data, and only the asked peer can send it.
+//!
+//! The path is not that of raft's snapshots: a member that runs must not step such a transfer.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, StatusCode};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
+use tls::{Port, Remote, Serving, Socket};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::config::{ClusterId, Timeouts};
+use crate::request::next_piece;
+use crate::response::{Answer, empty, text, with_cluster_id};
+
+pub(crate) const DATABASE_PATH: &str = "/quorate/repair/database";
+
+/// Connections of one listener; further ones wait. All but one are closed after their first request.
+const CONNECTIONS_MAX: usize = 64;
+
+/// The pause after a failed accept.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Serves the peer port until it is dropped. It closes a connection at any other request than a
+/// database, as a member does that has not started yet.
+pub struct RepairPort {
+    shared: Arc<Shared>,
+    _listeners: JoinSet<()>,
+}
+
+struct Shared {
+    cluster_id: ClusterId,
+    timeouts: Timeouts,
+    expected: Mutex<Option<(u64, oneshot::Sender<Transfer>)>>,
+}
+
+/// A database that is arriving. If it is dropped before its end, the sender gets an error.
+pub struct Transfer {
+    body: Incoming,
+    /// The bytes that have arrived with the token.
+    first: Option<Bytes>,
+    stall: Duration,
+    complete: Option<oneshot::Sender<()>>,
+}
+
+impl RepairPort {
+    /// Starts to serve in the current runtime.
+    pub fn open(cluster_id: ClusterId, timeouts: Timeouts, listeners: Vec<Serving>) -> RepairPort {
+        let shared = Arc::new(Shared { cluster_id, timeouts, expected: Mutex::default() });
+        let mut tasks = JoinSet::new();
+        for listener in listeners {
+            tasks.spawn(accept(shared.clone(), listener));
+        }
+        RepairPort { shared, _listeners: tasks }
+    }
+
+    /// Accepts one database with this token from now on, and none with an earlier one.
+    pub fn expect(&self, token: u64) -> oneshot::Receiver<Transfer> {
+        let (sender, receiver) = oneshot::channel();
+        *self.shared.expected.lock() = Some((token, sender));
+        receiver
+    }
+}
+
+impl Transfer {
+    /// The next bytes, or `None` after the last ones.
+    ///
+    /// # Errors
+    /// The connection breaks or stalls.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, String> {
+        if let Some(first) = self.first.take() {
+            return Ok(Some(first));
+        }
+        let piece = next_piece(&mut self.body, self.stall).await?;
+        if let Some(complete) = self.complete.take_if(|_| piece.is_none()) {
+            let _ = complete.send(());
+        }
+        Ok(piece)
+    }
+}
+
+async fn accept(shared: Arc<Shared>, listener: Serving) {
+    let mut connections = JoinSet::new();
+    loop {
+        if connections.len() == CONNECTIONS_MAX {
+            connections.join_next().await;
+        }
+        match listener.accept().await {
+            Ok((socket, from)) => {
+                connections.spawn(connection(shared.clone(), listener.port.clone(), socket, from));
+            }
+            Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+        }
+    }
+}
+
+async fn connection(shared: Arc<Shared>, port: Port, socket: Socket, from: Remote) {
+    let time_limit = shared.timeouts.read;
+    let Ok(Some(opened)) = timeout(time_limit, port.open(socket, from, |socket| socket)).await
+    else {
+        return;
+    };
+    let service = service_fn(move |request| answer(shared.clone(), request));
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(time_limit).keep_alive(false);
+    let _ = builder.serve_connection(TokioIo::new(opened.stream), service).await;
+}
+
+/// An error closes the connection without a response.
+async fn answer(shared: Arc<Shared>, request: Request<Incoming>) -> io::Result<Answer> {
+    if request.uri().path() != DATABASE_PATH {
+        return Err(io::ErrorKind::ConnectionRefused.into());
+    }
+    let mut body = request.into_body();
+    let time_limit = shared.timeouts.read;
+    let (token, first) = timeout(time_limit, read_token(&mut body, time_limit)).await??;
+    let expected = shared.expected.lock().take_if(|(expected, _)| *expected == token);
+    let Some((_, receiver)) = expected else {
+        return Ok(text(StatusCode::CONFLICT, "this member has not requested this database"));
+    };
+    let (complete, is_complete) = oneshot::channel();
+    let stall = shared.timeouts.snapshot_stall;
+    let _ = receiver.send(Transfer { body, first: Some(first), stall, complete: Some(complete) });
+    let answer = match is_complete.await {
+        Ok(()) => empty(StatusCode::NO_CONTENT),
+        Err(_) => text(StatusCode::INTERNAL_SERVER_ERROR, "the database was not saved"),
+    };
+    Ok(with_cluster_id(shared.cluster_id, answer))
+}
+
+/// Returns the token, and the bytes that have arrived after it.
+async fn read_token(body: &mut Incoming, stall: Duration) -> io::Result<(u64, Bytes)> {
+    let mut head = Vec::new();
+    loop {
+        if let Some((token, rest)) = head.split_first_chunk() {
+            return Ok((u64::from_be_bytes(*token), Bytes::copy_from_slice(rest)));
+        }
+        let piece = next_piece(body, stall).await.map_err(io::Error::other)?;
+        head.extend_from_slice(&piece.ok_or(io::ErrorKind::UnexpectedEof)?);
+    }
+}

@@ -1,0 +1,131 @@
+//! The part of a running member in a repair: it stops for its own, and sends its database for that of
+//! a peer. [`crate::repair`] has the rest.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::future::{join, join_all};
+use health::Cause;
+use mvcc::KeyValueHash;
+use quorum::{DISK_TEST_TIME_MAX, Fault, need};
+use raftpb::MemberId;
+
+use crate::damage::Damage;
+use crate::loops::raft_client::RaftClient;
+use crate::member::Member;
+use crate::member::hashes::{PeerHash, differs_alone};
+
+impl Member {
+    /// The known damage of the database, if the flags and the number of voters allow its repair.
+    pub fn repairable_damage(&self) -> Option<Damage> {
+        let state = self.state.get();
+        let cluster = state.cluster.get();
+        let others = cluster.voters().filter(|voter| voter.id != self.id).count();
+        let may_be_majority = others >= need(cluster.voters().count());
+        state.damage().filter(|damage| may_be_majority && damage.may_be_repaired(&self.config))
+    }
+
+    /// Reports known damage in the verdict, and stops the member for its repair.
+    ///
+    /// # Errors
+    /// Why the member continues to serve.
+    pub(crate) async fn leave_if_damaged(&self) -> Result<(), String> {
+        // Before the peers are asked, which read it: of two damaged members, at least one sees the
+        // other and stays.
+        let known = self.state.get().damage();
+        self.health.set_sign(Cause::Damaged, known.map(|damage| damage.text().to_owned()));
+        let Some(damage) = self.repairable_damage() else {
+            return Err("its flags or the number of voters allow no repair".to_owned());
+        };
+        if !self.lifecycle.is_stopping() && !self.are_others_a_healthy_majority().await {
+            return Err("the other members are not a healthy majority".to_owned());
+        }
+        self.lifecycle.fatal(damage.text().to_owned());
+        Ok(())
+    }
+
+    /// Compares the hash at a revision with those of the peers, and stops the member for its repair if
+    /// it alone differs.
+    ///
+    /// # Errors
+    /// Why the member continues to serve.
+    pub(crate) async fn leave_if_diverged(&self, revision: i64) -> Result<(), String> {
+        if self.state.get().damage().is_none() {
+            let (ours, peers) =
+                self.all_hashes(revision).await.map_err(|error| error.to_string())?;
+            if !self.note_divergence(ours, &peers) {
+                return Err("its hash does not differ alone from a majority".to_owned());
+            }
+        }
+        self.leave_if_damaged().await
+    }
+
+    /// Records it as damage if this member alone differs, and returns whether it does.
+    pub(crate) fn note_divergence(&self, ours: KeyValueHash, peers: &[PeerHash]) -> bool {
+        let state = self.state.get();
+        let has_diverged = differs_alone(ours, peers, state.cluster.get().members().count());
+        if has_diverged {
+            state.set_damage(Damage::Diverged(format!(
+                "found data inconsistency with peers: at revision {} the hash of this member is {}, and a majority agrees on another one",
+                ours.revision, ours.hash
+            )));
+        }
+        has_diverged
+    }
+
+    async fn are_others_a_healthy_majority(&self) -> bool {
+        let cluster = self.state.get().cluster.get();
+        let is_healthy = |id| async move {
+            let errors = self.peers.test_disks(id, DISK_TEST_TIME_MAX);
+            let has_stored = self.peers.has_stored_committed(id, DISK_TEST_TIME_MAX);
+            let (errors, has_stored) = join(errors, has_stored).await;
+            Fault::of(&errors, !has_stored).is_none()
+        };
+        let others: Vec<MemberId> =
+            cluster.voters().map(|voter| voter.id).filter(|id| *id != self.id).collect();
+        let answers = join_all(others.into_iter().map(is_healthy)).await;
+        answers.into_iter().filter(|is_healthy| *is_healthy).count()
+            >= need(cluster.voters().count())
+    }
+
+    /// Starts to send the database to a member, with everything that is committed now.
+    ///
+    /// # Errors
+    /// Why no database is sent.
+    pub(crate) async fn send_for_repair(
+        self: &Arc<Self>,
+        raft_client: &RaftClient,
+        to: MemberId,
+        token: u64,
+    ) -> Result<(), String> {
+        raft_client.linearizable_read().await.map_err(|error| error.to_string())?;
+        let state = self.state.get();
+        if to == self.id || state.cluster.get().member(to).is_none() {
+            return Err(format!("{to} is not another member of this cluster"));
+        }
+        if let Some(damage) = state.damage() {
+            return Err(format!("the database of this member is damaged too: {}", damage.text()));
+        }
+        let database = self.snapshot().await.map_err(|error| error.to_string())?;
+        // Each transfer keeps the pages of its database from being reused.
+        if !self.repair_transfers.lock().insert(to) {
+            return Err(format!("a database is already being sent to {to}"));
+        }
+        let member = self.clone();
+        tokio::spawn(async move {
+            let began = Instant::now();
+            let bytes = database.len();
+            tracing::info!(%to, bytes, "sending the database for the repair of a peer");
+            match member.peers.send_for_repair(to, token, database).await {
+                Ok(()) => {
+                    tracing::info!(%to, bytes, took = ?began.elapsed(), "sent the database for the repair of a peer")
+                }
+                Err(error) => {
+                    tracing::warn!(%to, %error, "failed to send the database for the repair of a peer")
+                }
+            }
+            member.repair_transfers.lock().remove(&to);
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,410 @@
+//! A member repairs its database from a peer, and only if a healthy majority vouches for that one.
+
+mod long;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use testkit::pki::{Authority, Request};
+use testkit::{Cluster, Etcdctl, Kind, Member, Spec, eventually, quorate, report_skipped_test};
+
+use crate::api::wire::http1_with;
+use crate::load::{Load, assert_holds, read_all};
+use crate::membership::{http_get, id_of};
+
+const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
+const PATIENCE: Duration = Duration::from_secs(90);
+const REPAIRED: &str = "repaired the database";
+const PAGE_BYTES: usize = 4096;
+
+/// The value of the key `marked`, by which the tests find its page.
+const WRITTEN: &str = "as it was written";
+
+/// Three members with [`fill`], whose logs do not reach back to the first entry.
+fn start(test: &str, flags: &[&str]) -> Option<Cluster> {
+    let spec = Spec::of(Kind::Quorate, 3).flag("--snapshot-count=5");
+    let spec = flags.iter().fold(spec, |spec, flag| spec.flag(flag));
+    let Some(cluster) = Cluster::start(&spec) else {
+        report_skipped_test(test, MISSING);
+        return None;
+    };
+    fill(&cluster.etcdctl());
+    cluster.members.iter().for_each(commit);
+    Some(cluster)
+}
+
+/// Writes the key `marked`, and so much after it that later writes do not touch its page.
+fn fill(etcdctl: &Etcdctl) {
+    etcdctl.ok(&["put", "marked", WRITTEN]);
+    for number in 0..8 {
+        etcdctl.ok(&["put", &format!("filler{number}"), &"f".repeat(1500)]);
+    }
+}
+
+/// Makes the file of the database contain all writes.
+fn commit(member: &Member) {
+    member.etcdctl().ok(&["get", "none"]);
+    member.etcdctl().ok(&["defrag"]);
+}
+
+/// Writes in place at `place(offset)` for each offset of [`WRITTEN`], also while the member runs.
+fn overwrite(member: &Member, place: impl Fn(usize) -> usize, bytes: &[u8]) {
+    let content = fs::read(member.database()).expect("the database");
+    let file = fs::File::options().write(true).open(member.database()).expect("the database");
+    let is_value = |offset: &usize| content[*offset..].starts_with(WRITTEN.as_bytes());
+    // The rest is the unused part of the last growth.
+    let offsets: Vec<usize> = (0..content.len().min(1 << 20)).filter(is_value).collect();
+    assert!(!offsets.is_empty(), "the value is not in the file");
+    for offset in offsets {
+        file.write_all_at(bytes, place(offset) as u64).expect("a write");
+    }
+}
+
+fn damage_page(member: &Member) {
+    overwrite(member, |offset| offset / PAGE_BYTES * PAGE_BYTES, &[0xee; 16]);
+}
+
+/// Changes the first letter of the value, which no check of the file can notice.
+fn alter_value(member: &Member, letter: u8) {
+    overwrite(member, |offset| offset, &[letter]);
+}
+
+fn until_logged(member: &Member, words: &str) {
+    eventually(words, PATIENCE, || {
+        let log = member.log_text();
+        log.contains(words).then_some(()).ok_or(log)
+    });
+}
+
+/// Waits until a repair has ended, and the member serves the right value again.
+fn until_repaired(member: &mut Member, etcdctl: &Etcdctl) {
+    eventually("the repair", PATIENCE, || {
+        member.assert_no_exit();
+        let log = member.log_text();
+        let after = log.split_once(REPAIRED).map(|(_, after)| after);
+        after.is_some_and(|after| after.contains("ready to serve")).then_some(()).ok_or(log.clone())
+    });
+    assert_eq!(etcdctl.ok(&["get", "marked", "--print-value-only"]).trim(), WRITTEN);
+}
+
+fn log_of_failed_start(member: &mut Member) -> String {
+    member.spawn();
+    assert_eq!(member.wait_exit(PATIENCE).code(), Some(1));
+    member.log_text()
+}
+
+fn kept(member: &Member) -> PathBuf {
+    member.database().with_extension("broken")
+}
+
+/// The names and the contents of the files next to the database.
+fn files(member: &Member) -> BTreeMap<PathBuf, Vec<u8>> {
+    let entries = fs::read_dir(member.data_dir.join("member/snap")).expect("the directory");
+    let paths = entries.map(|entry| entry.expect("an entry").path());
+    paths.map(|path| (path.clone(), fs::read(path).expect("a file"))).collect()
+}
+
+fn until_damage_is_reported(member: &Member) {
+    eventually("the finding", PATIENCE, || {
+        let metrics = http_get(&member.endpoint(), "/metrics");
+        let is_reported = metrics.contains("quorate_health_finding{cause=\"Damaged\"} 1");
+        is_reported.then_some(()).ok_or_else(|| member.log_text())
+    });
+}
+
+#[test]
+fn a_damaged_truncated_or_missing_database_is_replaced_at_the_start_but_not_endlessly() {
+    let Some(mut cluster) = start("repair_at_start", &[]) else { return };
+    let members = cluster.etcdctl().ok(&["member", "list"]);
+    let load = Load::start(&cluster.endpoints()[1..], "load", 1);
+    let member = &mut cluster.members[0];
+    let etcdctl = member.etcdctl();
+    let truncate = |member: &Member| {
+        let file = fs::File::options().write(true).open(member.database());
+        file.and_then(|file| file.set_len(3 * PAGE_BYTES as u64)).expect("the database");
+    };
+    let remove = |member: &Member| fs::remove_file(member.database()).expect("the database");
+    let mut damaged = Vec::new();
+    for damage in [damage_page, truncate, remove] {
+        member.kill();
+        damage(member);
+        // The last damaged file stays if there is no newer one.
+        damaged = fs::read(member.database()).unwrap_or(damaged);
+        load.writers.wait_for_more(5, PATIENCE);
+        member.spawn();
+        until_repaired(member, &etcdctl);
+        assert!(fs::read(kept(member)).expect("the kept file") == damaged);
+    }
+    let acknowledged = load.finish();
+    assert_holds(&read_all(&[member.endpoint()], "load"), &acknowledged);
+    assert_eq!(etcdctl.ok(&["member", "list"]), members);
+    until_logged(member, "Repaired: a repair has replaced a damaged database");
+
+    member.kill();
+    truncate(member);
+    let log = log_of_failed_start(member);
+    assert!(log.contains("is truncated") && log.contains("repaired 3 times"), "{log}");
+}
+
+#[test]
+fn a_leader_that_reads_a_damaged_page_returns_without_a_supervisor() {
+    let Some(mut cluster) = start("repair_while_running", &[]) else { return };
+    let leader = cluster.leader();
+    let member = &mut cluster.members[leader];
+    let etcdctl = member.etcdctl();
+    damage_page(member);
+    assert!(!etcdctl.run(&["get", "marked"]).status.success());
+    until_repaired(member, &etcdctl);
+    assert!(!member.data_dir.join("member/repair-request").exists());
+
+    // It is a voter, and its signals work in the new program.
+    cluster.members[(leader + 1) % 3].terminate();
+    eventually("a write", PATIENCE, || {
+        let put = etcdctl.run(&["put", "key", "value"]);
+        put.status.success().then_some(()).ok_or_else(|| format!("{put:?}"))
+    });
+    assert_eq!(cluster.members[leader].terminate(), Some(0));
+}
+
+#[test]
+fn a_repair_that_is_killed_during_the_transfer_is_repeated() {
+    let Some(mut cluster) = start("repair_killed", &[]) else { return };
+    put_megabytes(&cluster.members[1], 20);
+    let member = &mut cluster.members[0];
+    member.kill();
+    let file = fs::File::options().write(true).open(member.database()).expect("the database");
+    file.write_all_at(&[0xee; 2 * PAGE_BYTES], 0).expect("a write");
+    let damaged = fs::read(member.database()).expect("the database");
+
+    member.spawn();
+    let temporary = member.data_dir.join("member/snap/tmp0");
+    let began = Instant::now();
+    // `eventually` pauses for longer than the transfer may take.
+    while !temporary.exists() {
+        assert!(began.elapsed() < PATIENCE, "{}", member.log_text());
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    member.kill();
+    assert!(temporary.exists(), "the kill came too late");
+    assert!(fs::read(member.database()).expect("the database") == damaged);
+
+    member.spawn();
+    until_repaired(member, &member.etcdctl());
+    assert!(!temporary.exists());
+    assert!(fs::read(kept(member)).expect("the kept file") == damaged);
+}
+
+#[test]
+fn without_a_healthy_majority_or_the_flag_nothing_is_touched() {
+    let Some(mut cluster) = start("repair_without_majority", &[]) else { return };
+    let follower = (cluster.leader() + 1) % 3;
+    let [damaged, other] =
+        cluster.members.get_disjoint_mut([follower, (follower + 1) % 3]).unwrap();
+    other.terminate();
+
+    // The cluster needs its vote, so it stays.
+    damage_page(damaged);
+    assert!(!damaged.etcdctl().run(&["get", "marked"]).status.success());
+    until_damage_is_reported(damaged);
+    damaged.etcdctl().ok(&["put", "key", "value"]);
+    assert_eq!(damaged.terminate(), Some(0));
+
+    let before = files(damaged);
+    let log = log_of_failed_start(damaged);
+    assert!(log.contains("is damaged: page") && log.contains("no healthy majority"), "{log}");
+    other.start();
+    damaged.set_flag("auto-repair", "false");
+    let log = log_of_failed_start(damaged);
+    assert!(log.contains("is damaged: page") && !log.contains("automatic repair"), "{log}");
+
+    // Each of the two databases could be the wrong one.
+    commit(other);
+    alter_value(other, b'X');
+    damaged.set_flag("auto-repair", "true");
+    let log = log_of_failed_start(damaged);
+    assert!(log.contains("no majority has the same data"), "{log}");
+    assert!(files(damaged) == before);
+}
+
+#[test]
+fn etcd_members_provide_their_database_unless_they_require_root() {
+    let spec = Spec { kinds: vec![Kind::Quorate, Kind::Etcd, Kind::Etcd], flags: Vec::new() };
+    let Some((mut cluster, etcdctl)) = start_with_tls(&spec) else {
+        return report_skipped_test("repair_from_etcd", MISSING);
+    };
+    let member = &mut cluster.members[0];
+    member.terminate();
+    damage_page(member);
+    member.spawn();
+    until_repaired(member, &etcdctl);
+
+    etcdctl.ok(&["user", "add", "root:secret"]);
+    etcdctl.ok(&["user", "grant-role", "root", "root"]);
+    etcdctl.ok(&["auth", "enable"]);
+    member.terminate();
+    damage_page(member);
+    let log = log_of_failed_start(member);
+    assert!(log.contains("is damaged: page") && log.contains("with auth only to root"), "{log}");
+}
+
+#[test]
+fn a_quorate_member_provides_its_database_with_tls_and_auth() {
+    let spec = Spec { kinds: vec![Kind::Quorate, Kind::Etcd, Kind::Quorate], flags: Vec::new() };
+    let Some((mut cluster, etcdctl)) = start_with_tls(&spec) else {
+        return report_skipped_test("repair_with_auth", MISSING);
+    };
+    etcdctl.ok(&["user", "add", "root:secret"]);
+    etcdctl.ok(&["user", "grant-role", "root", "root"]);
+    etcdctl.ok(&["auth", "enable"]);
+    let member = &mut cluster.members[0];
+    member.terminate();
+    damage_page(member);
+    member.spawn();
+    until_repaired(member, &etcdctl.flag("--user", "root:secret"));
+}
+
+/// A filled cluster with mutual TLS on both ports, and a client of its first member.
+fn start_with_tls(spec: &Spec) -> Option<(Cluster, Etcdctl)> {
+    let mut cluster = Cluster::prepare(spec)?;
+    let authority = Authority::new(cluster.dir(), "ca");
+    let request =
+        Request { file: "member", common_name: "member", serial: 2, ..Request::default() };
+    let files = authority.issue(&request);
+    crate::tls::secure(&mut cluster, false, &authority.mutual_tls_flags(&files));
+    cluster.start_all();
+    let etcdctl = cluster.members[0].etcdctl().flag("--cacert", authority.cert());
+    let etcdctl = etcdctl.flag("--cert", files.cert()).flag("--key", files.key());
+    fill(&etcdctl);
+    Some((cluster, etcdctl))
+}
+
+#[test]
+fn a_member_whose_hash_alone_differs_is_repaired_without_an_alarm() {
+    let gates = "--feature-gates=CompactHashCheck=true,InitialCorruptCheck=true";
+    let flags = ["--repair-diverged", gates, "--compact-hash-check-time=200ms"];
+    let Some(mut cluster) = start("repair_diverged", &flags) else { return };
+    let all = cluster.etcdctl();
+    let leader = cluster.leader();
+    // A follower and the leader after a compaction.
+    for (at, revision) in [((leader + 1) % 3, "5"), (leader, "6")] {
+        let member = &mut cluster.members[at];
+        alter_value(member, b'X');
+        all.ok(&["compact", revision]);
+        until_repaired(member, &member.etcdctl());
+    }
+    // The third member at its start.
+    let member = &mut cluster.members[(leader + 2) % 3];
+    member.terminate();
+    alter_value(member, b'X');
+    member.spawn();
+    until_repaired(member, &member.etcdctl());
+    all.ok(&["put", "key", "value"]);
+    for member in &cluster.members {
+        let log = fs::read_to_string(member.log_path()).expect("the log");
+        assert!(!log.contains("raising alarm"), "{log}");
+    }
+}
+
+#[test]
+fn the_scrub_finds_a_damaged_page_and_a_changed_value_that_nobody_reads() {
+    let Some(mut cluster) = start("scrub", &["--scrub-interval=300ms"]) else { return };
+    let leader = cluster.leader();
+    let member = &mut cluster.members[(leader + 1) % 3];
+    damage_page(member);
+    until_repaired(member, &member.etcdctl());
+
+    // Nobody has asked for a check that stops the writes, or for this repair.
+    let member = &cluster.members[(leader + 2) % 3];
+    alter_value(member, b'X');
+    until_damage_is_reported(member);
+    member.etcdctl().ok(&["put", "key", "value"]);
+    assert!(!member.log_text().contains("trying to repair"));
+}
+
+#[test]
+fn without_a_majority_of_equal_hashes_the_alarm_is_raised() {
+    let flags = ["--repair-diverged", "--scrub-interval=300ms"];
+    let Some(cluster) = start("diverged_without_majority", &flags) else { return };
+    let leader = cluster.leader();
+    // No pass may see only one of the changes.
+    cluster.members.iter().for_each(Member::pause);
+    alter_value(&cluster.members[(leader + 1) % 3], b'X');
+    alter_value(&cluster.members[(leader + 2) % 3], b'Y');
+    cluster.members.iter().for_each(Member::resume);
+    eventually("the alarm", PATIENCE, || {
+        let alarms = cluster.etcdctl().run(&["alarm", "list"]);
+        let is_raised = String::from_utf8_lossy(&alarms.stdout).contains("CORRUPT");
+        is_raised.then_some(()).ok_or_else(|| format!("{alarms:?}"))
+    });
+    assert!(cluster.members.iter().all(|member| !kept(member).exists()));
+}
+
+#[test]
+fn the_peer_port_returns_no_database_and_stops_no_member_that_agrees() {
+    let Some(mut cluster) = start("repair_route", &["--repair-diverged"]) else { return };
+    let etcdctl = cluster.etcdctl();
+    let cluster_id =
+        etcdctl.json(&["get", "none"])["header"]["cluster_id"].as_u64().expect("an ID");
+    let other = u64::from_str_radix(&id_of(&etcdctl, &cluster.members[1].peer_url), 16);
+    let port = cluster.members[0].peer_url.trim_start_matches("http://").to_owned();
+    let post = |cluster_id: u64, body: &str| {
+        let headers = format!("Host: {port}\r\nX-Etcd-Cluster-ID: {cluster_id:x}");
+        http1_with(&port, "POST", "/quorate/repair", &headers, body.as_bytes())
+    };
+    let send = format!(r#"{{"send_to":{},"token":1}}"#, other.expect("an ID"));
+    for (cluster_id, body, expected) in [
+        (1, send.as_str(), "cluster ID mismatch"),
+        (cluster_id, "[", "error unmarshalling request"),
+        (cluster_id, r#"{"send_to":7,"token":1}"#, "is not another member"),
+        (cluster_id, r#"{"compare_at":5}"#, "does not differ"),
+        (cluster_id, send.as_str(), "\n\n{}"),
+    ] {
+        let response = post(cluster_id, body);
+        assert!(response.contains(expected) && !response.contains(WRITTEN), "{body}: {response}");
+    }
+    // The other member has not asked for it.
+    until_logged(&cluster.members[0], "failed to send the database for the repair");
+    for member in &mut cluster.members {
+        member.assert_no_exit();
+        assert!(!member.log_text().contains("receiving"));
+    }
+}
+
+#[test]
+fn a_member_that_has_started_itself_again_is_alive_but_not_ready_during_its_repair() {
+    let Some(mut cluster) = start("repair_probes", &[]) else { return };
+    let metrics = format!("127.0.0.1:{}", testkit::ports::free());
+    let [member, other, _] = &mut cluster.members[..] else { unreachable!() };
+    member.set_flag("listen-metrics-urls", &format!("http://{metrics}"));
+    // The repair waits for a majority.
+    member.terminate();
+    other.terminate();
+    damage_page(member);
+    for (has_started_again, livez) in [(false, " 503 "), (true, " 200 ")] {
+        member
+            .env
+            .extend(has_started_again.then(|| ("QUORATE_STARTED_AGAIN".to_owned(), "1".into())));
+        member.spawn();
+        until_logged(member, "trying to repair");
+        let ready = http_get(&metrics, "/readyz");
+        assert!(ready.contains(" 503 ") && ready.contains("repairing the database"), "{ready}");
+        assert!(http_get(&metrics, "/livez").contains(livez));
+        member.kill();
+    }
+}
+
+/// Writes keys with values of 10 kB.
+fn put_megabytes(member: &Member, megabytes: u64) {
+    let keys = megabytes * 100;
+    let output = Command::new(quorate())
+        .args(["bench", "put", "--val-size=10000", "--key-size=16", "--sequential-keys"])
+        .args(["--clients=32", &format!("--total={keys}"), &format!("--key-space-size={keys}")])
+        .arg(format!("--endpoints={}", member.endpoint()))
+        .output();
+    let output = output.expect("quorate starts");
+    assert!(output.status.success(), "{output:?}");
+}
