@@ -24,8 +24,18 @@ pub const TEST_DISKS_METADATA: &str = "quorate-test-disks";
 /// Why a member that answers does not count as healthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Fault {
-    /// It reports a fault of its own: a disk that hangs, is full or slow, or that it makes no progress.
+    /// It reports a disk that hangs or fails.
     Disk,
+    /// It reports that its log trails those of a quorum.
+    SlowDisk,
+    /// It reports that it has no leader, although the others may have one.
+    CutOff,
+    /// It reports that its reads stall, or did so repeatedly, while the others serve theirs.
+    Behind,
+    /// It reports that its database is damaged, or differs from those of the others.
+    Damaged,
+    /// It reports another cause, such as one that a later version has added.
+    Other,
     /// Its log has stalled, see [`LOG_STALL_MIN`].
     Log,
     /// The entry that should have tested it was not committed.
@@ -36,10 +46,22 @@ impl Fault {
     /// Returns the fault of a member, if it has one. `errors` are those of its `Status`.
     /// `log_is_stalled` is false if the observer has not seen an entry wait for this member.
     pub fn of(errors: &[String], log_is_stalled: bool) -> Option<Fault> {
-        if errors.iter().any(|error| is_own_error(error)) {
-            Some(Fault::Disk)
-        } else {
-            log_is_stalled.then_some(Fault::Log)
+        // A member lists causes before their effects.
+        let first = errors.iter().find(|error| is_own_error(error));
+        first.map(|error| Fault::of_error(error)).or(log_is_stalled.then_some(Fault::Log))
+    }
+
+    /// An error begins with the name of a `health::Cause` and a colon. Earlier versions have no
+    /// names, and report only their disks.
+    fn of_error(error: &str) -> Fault {
+        let cause = error.split_once(':').map(|(cause, _)| cause);
+        match cause.filter(|cause| !cause.contains(' ')) {
+            None | Some("DiskHangs" | "DiskFails") => Fault::Disk,
+            Some("DiskSlow") => Fault::SlowDisk,
+            Some("CutOff") => Fault::CutOff,
+            Some("FallsBehind" | "Unstable") => Fault::Behind,
+            Some("Damaged") => Fault::Damaged,
+            Some(_) => Fault::Other,
         }
     }
 }
@@ -55,6 +77,11 @@ impl Display for Fault {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         match self {
             Fault::Disk => f.write_str("has a disk that hangs or is full"),
+            Fault::SlowDisk => f.write_str("has a disk that is slower than those of the others"),
+            Fault::CutOff => f.write_str("is cut off from the leader"),
+            Fault::Behind => f.write_str("falls behind the others"),
+            Fault::Damaged => f.write_str("has a damaged database"),
+            Fault::Other => f.write_str("reports an error in its status"),
             Fault::Log => write!(f, "has not stored a new entry within {LOG_STALL_MIN:?}"),
             Fault::Untested => f.write_str("could not be tested because no entry was committed"),
         }
@@ -72,7 +99,21 @@ mod tests {
         assert_eq!(fault("memberID:7  alarm:NOSPACE "), None);
         assert_eq!(fault("alarm:CORRUPT"), None);
         assert_eq!(fault("no space left on the disk"), Some(Fault::Disk));
-        assert_eq!(fault("an error of a later version"), Some(Fault::Disk));
+        assert_eq!(fault("NothingCommits: for 3 s"), None);
+        assert_eq!(fault("CauseOfALaterVersion: seen"), Some(Fault::Other));
+    }
+
+    #[test]
+    fn the_first_error_names_the_fault() {
+        for (errors, fault) in [
+            (["DiskHangs: for 2 s", "FallsBehind: for 2 s"], Fault::Disk),
+            (["DiskSlow: by 1 s", "FallsBehind: for 2 s"], Fault::SlowDisk),
+            (["etcdserver: no leader", "CutOff: 2 of 2 serve"], Fault::CutOff),
+            (["FallsBehind: for 2 s", "NothingCommits: for 3 s"], Fault::Behind),
+            (["a write has not returned: its disk does not answer", "alarm:"], Fault::Disk),
+        ] {
+            assert_eq!(Fault::of(&errors.map(str::to_owned), true), Some(fault), "{errors:?}");
+        }
     }
 
     #[test]
