@@ -34,7 +34,8 @@ impl Check {
         }
     }
 
-    async fn run(self, context: &Context) -> Result<(), String> {
+    /// `exclude` in the query may also name a cause, which then does not fail the check by itself.
+    async fn run(self, context: &Context, query: &str) -> Result<(), String> {
         match self {
             Self::DataCorruption => {
                 if context
@@ -51,7 +52,11 @@ impl Check {
             Self::SerializableRead => read(context, true).await.map_err(|error| error.to_string()),
             Self::LinearizableRead => {
                 let verdict = context.member.verdict();
-                if verdict.reaches(Level::Unavailable) {
+                let fails = |cause: Cause| {
+                    cause.level() >= Level::Unavailable
+                        && !values(query, "exclude").any(|name| name == cause.name())
+                };
+                if verdict.findings().iter().any(|finding| fails(finding.cause)) {
                     return Err(verdict.to_string());
                 }
                 linearizable_read(context).await.map_err(|error| error.to_string())
@@ -162,7 +167,7 @@ pub(super) async fn checks(
         if is_excluded(check) {
             continue;
         }
-        let result = check.run(context).await;
+        let result = check.run(context, query).await;
         context.member.stats.count_check(root, check.name(), result.is_ok());
         match result {
             Ok(()) => lines.push_str(&format!("[+]{} ok\n", check.name())),
