@@ -278,7 +278,7 @@ impl Fixture {
             raft_applied_index: 10,
             ..pb::StatusResponse::default()
         };
-        let status = |id| MemberStatus { status: status(id), served: true };
+        let status = |id| MemberStatus { status: status(id), served: true, warnings: Vec::new() };
         let listed = running().map(|(id, member)| pb::Member {
             id,
             name: member.name_any(),
@@ -330,6 +330,7 @@ impl Fixture {
                     ..pb::StatusResponse::default()
                 },
                 served: false,
+                warnings: Vec::new(),
             };
             responses.by_member.insert("a-0".to_owned(), response);
         }

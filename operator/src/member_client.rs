@@ -9,6 +9,7 @@ mod identify;
 pub(crate) mod login;
 mod peers;
 mod usage;
+mod verdict;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -78,8 +79,7 @@ impl Error {
     /// Whether the member returned this error. etcd's protocol distinguishes errors by their exact
     /// texts, which are in the table of `api`.
     pub(crate) fn is(&self, error: &api::Error) -> bool {
-        matches!(self, Error::Refused { status, .. }
-            if api::Error::from_text(status.message()) == *error)
+        matches!(self, Error::Refused { status, .. } if status.message() == error.text())
     }
 
     /// Whether a login could help.
@@ -140,6 +140,8 @@ pub(crate) struct MemberStatus {
     pub status: pb::StatusResponse,
     /// whether it served a read: linearizable from a voter, serializable from a learner
     pub served: bool,
+    /// the findings of its verdict that are no errors, each with its cause and next step
+    pub warnings: Vec<String>,
 }
 
 impl MemberStatus {
@@ -306,7 +308,7 @@ impl Members {
         Err(why)
     }
 
-    /// Reads a member's status, and a key: linearizable from a voter, serializable from a learner.
+    /// Reads a member's status, its warnings, and a key.
     pub(crate) async fn ask(&self, url: &str) -> Result<MemberStatus, Silence> {
         let read = || within_ask("status", self.status_and_read(url));
         self.logged_in(url, read).await.map_err(|error| {
@@ -323,6 +325,16 @@ impl Members {
         let mut client = self.maintenance(url)?;
         let status = client.status(bounded(pb::StatusRequest {}, ASK));
         let status = answer("status", ASK, status).await?;
+        let (served, warnings) = futures::join!(self.serves_read(url, &status), self.warnings(url));
+        Ok(MemberStatus { served: served?, status, warnings })
+    }
+
+    /// Reads a key: linearizable from a voter, serializable from a learner.
+    async fn serves_read(&self, url: &str, status: &pb::StatusResponse) -> Result<bool, Error> {
+        // It would reject the read and close the connection, at every poll.
+        if verdict::is_out_of_service(status) {
+            return Ok(false);
+        }
         let read = pb::RangeRequest {
             key: bytes::Bytes::from_static(b"quorate-operator"),
             count_only: true,
@@ -333,14 +345,20 @@ impl Members {
         // all the same.
         let mut client = self.kv(url)?;
         let read = client.range(bounded(read, ASK / 2));
-        let served = match answer("read", ASK / 2, read).await {
-            Ok(_) => true,
+        match answer("read", ASK / 2, read).await {
+            Ok(_) => Ok(true),
             // etcd 3.5 returns its status to every client.
-            Err(error) if error.is_denial() && self.login.is_some() => return Err(error),
+            Err(error) if error.is_denial() && self.login.is_some() => Err(error),
+            // GOAWAY may follow, and the next request would fail as if the member were unreachable.
+            Err(error)
+                if error.is(&api::Error::Withdrawn) || error.is(&api::Error::NotExecuted) =>
+            {
+                self.forget(url);
+                Ok(false)
+            }
             // A user or a role was changed during the read.
-            Err(error) => error.is(&api::Error::AuthOldRevision),
-        };
-        Ok(MemberStatus { status, served })
+            Err(error) => Ok(error.is(&api::Error::AuthOldRevision)),
+        }
     }
 
     /// Reads a member's status after it has tested its disks. etcd ignores the request for a test.

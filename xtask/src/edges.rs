@@ -185,6 +185,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "api",
             "certificates",
             "crd",
+            "health",
             "manifests",
             "metrics",
             "migration",

@@ -1,6 +1,7 @@
 //! The planner's facts about one member: its object, its Pod, its volume and its response.
 
 use crd::QuorateMember;
+use health::Cause;
 use kube::ResourceExt as _;
 use manifests::HostTemplate;
 use planner::{
@@ -15,6 +16,9 @@ use crate::cluster::responses::{MemberResponses, cluster_id, member_id, peer_url
 use crate::cluster::tls_switch::with_scheme;
 use crate::cluster::volume_size;
 use crate::member_client::MemberStatus;
+
+/// Characters of one finding. A tenant chooses the image, and with it the text.
+const FINDING_CHARS_MAX: usize = 400;
 
 pub(super) fn member_object(
     objects: &ClusterObjects,
@@ -107,6 +111,8 @@ pub(super) fn probe(
         };
     };
     let status = &response.status;
+    let errors = || status.errors.iter();
+    let is_commit_stall = |error: &&String| Cause::of_error(error) == Some(Cause::NothingCommits);
     Probe::Answered(Answer {
         id: MemberId(member_id(response)),
         cluster_id: ClusterId(cluster_id(response)),
@@ -116,9 +122,17 @@ pub(super) fn probe(
         term: status.raft_term,
         raft_index: status.raft_index,
         applied_index: status.raft_applied_index,
-        errors: status.errors.iter().filter(|error| quorum::is_own_error(error)).cloned().collect(),
+        errors: errors().filter(|error| quorum::is_own_error(error)).map(printable).collect(),
+        commit_stall: errors().find(is_commit_stall).map(printable),
+        warnings: response.warnings.iter().map(printable).collect(),
         version,
         db_size: u64::try_from(status.db_size).unwrap_or_default(),
         db_in_use: u64::try_from(status.db_size_in_use).unwrap_or_default(),
     })
+}
+
+/// A finding for the status, which kubectl prints to a terminal.
+fn printable(finding: impl AsRef<str>) -> String {
+    let characters = finding.as_ref().chars().take(FINDING_CHARS_MAX);
+    characters.map(|character| if character.is_control() { ' ' } else { character }).collect()
 }

@@ -4,7 +4,8 @@
 //! ```text
 //! unschedulable, no image, crashes   ─▶ the Pod's status
 //! volume or network is not available ─▶ only the kubelet's Events
-//! the member reads a large database  ─▶ its metrics port
+//! the member reads a large database,
+//! or repairs it                      ─▶ its metrics port
 //! ```
 //!
 //! Events are not watched, as there are many. They are read only for a Pod that is scheduled and
@@ -79,11 +80,12 @@ fn in_question(objects: &ClusterObjects, now_ms: u64) -> impl Iterator<Item = &P
     })
 }
 
-/// Whether the member has run for a while, and has not passed its startup probe.
+/// Whether the member has run for a while, and is not ready. One that repairs its database starts
+/// again within its container, which has passed the startup probe before.
 fn is_starting(pod: &Pod) -> bool {
     let statuses = pod.status.iter().flat_map(|status| &status.container_statuses).flatten();
-    let mut statuses = statuses
-        .filter(|status| status.name == manifests::CONTAINER && status.started == Some(false));
+    let mut statuses =
+        statuses.filter(|status| status.name == manifests::CONTAINER && !status.ready);
     let since =
         statuses.find_map(|status| status.state.as_ref()?.running.as_ref()?.started_at.as_ref());
     since.is_some_and(|since| {
@@ -242,10 +244,11 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_asked_for_its_progress_only_during_a_long_start() {
-        let is_asked = |started: bool, since: Timestamp| {
+    fn a_member_is_asked_for_its_progress_only_while_it_is_not_ready() {
+        let is_asked = |ready: bool, since: Timestamp| {
             let mut status = container(json!({"running": {"startedAt": since}}), json!({}));
-            status["containerStatuses"][0]["started"] = started.into();
+            status["containerStatuses"][0]["started"] = true.into();
+            status["containerStatuses"][0]["ready"] = ready.into();
             is_starting(&serde_json::from_value(json!({"status": status})).expect("a Pod"))
         };
         assert!(is_asked(false, Timestamp::UNIX_EPOCH));

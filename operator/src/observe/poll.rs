@@ -91,11 +91,7 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
             by_member.insert(name, again);
         }
     }
-    // If an unknown member leads, any other member can serve the linearizable list.
-    let reader_url = leader_url.clone().or_else(|| {
-        let (name, _) = by_member.iter().find(|(_, response)| response.served)?;
-        url_of(name)
-    });
+    let reader_url = reader(&by_member, leader.as_deref()).and_then(url_of);
     let mut member_list = None;
     let mut compacted = 0;
     if let Some(url) = &reader_url {
@@ -129,6 +125,18 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
     }
 }
 
+/// The member that is asked for the linearizable list and the alarms. Any member can serve them, and
+/// a sick leader may not: it rejects the calls until it has handed over.
+fn reader<'a>(
+    by_member: &'a BTreeMap<String, MemberStatus>,
+    leader: Option<&'a str>,
+) -> Option<&'a str> {
+    let candidates = by_member.iter().map(|(name, response)| (name.as_str(), response));
+    let serving = candidates.filter(|(_, response)| response.served);
+    let best = serving.min_by_key(|(name, response)| (!response.is_good(), Some(*name) != leader));
+    best.map(|(name, _)| name).or(leader)
+}
+
 /// The member that reports itself as the leader; of several, the one with the highest term.
 fn leader(by_member: &BTreeMap<String, MemberStatus>) -> Option<String> {
     by_member
@@ -139,4 +147,21 @@ fn leader(by_member: &BTreeMap<String, MemberStatus>) -> Option<String> {
         })
         .max_by_key(|(_, response)| response.status.raft_term)
         .map(|(name, _)| name.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::Fixture;
+
+    #[test]
+    fn the_list_is_read_from_the_leader_unless_it_is_sick() {
+        let mut by_member = Fixture::settled_with(3).responses().by_member;
+        assert_eq!(reader(&by_member, Some("a-1")), Some("a-1"));
+        let leader = by_member.get_mut("a-1").expect("a member");
+        leader.status.errors.push("DiskHangs: for 2 s".to_owned());
+        assert_eq!(reader(&by_member, Some("a-1")), Some("a-0"));
+        by_member.values_mut().for_each(|response| response.served = false);
+        assert_eq!(reader(&by_member, Some("a-1")), Some("a-1"));
+    }
 }

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use crd::{ConditionType, QuorateClusterStatus};
+use crd::{ConditionType, QuorateClusterStatus, Waiting};
+use health::Cause;
 use kube::Resource as _;
 use kube::runtime::events::{Event, EventType};
 use planner::{Plan, WaitingOn};
@@ -30,8 +31,6 @@ pub(crate) fn new_events(
     new: &QuorateClusterStatus,
     plan: Option<&Plan>,
 ) -> Vec<ClusterEvent> {
-    let known: BTreeSet<(&str, Option<&str>)> =
-        old.waiting.iter().map(|wait| (wait.reason.as_str(), wait.member.as_deref())).collect();
     let serious: BTreeSet<&str> = plan
         .iter()
         .flat_map(|plan| &plan.waiting)
@@ -42,7 +41,7 @@ pub(crate) fn new_events(
     let mut events: Vec<ClusterEvent> = new
         .waiting
         .iter()
-        .filter(|wait| !known.contains(&(wait.reason.as_str(), wait.member.as_deref())))
+        .filter(|wait| !old.waiting.iter().any(|known| repeats(known, wait)))
         .map(|wait| ClusterEvent {
             kind: if serious.contains(wait.reason.as_str()) {
                 EventType::Warning
@@ -104,6 +103,15 @@ pub(crate) fn new_events(
     events
 }
 
+/// Whether `new` has the reason and the member of `old`, and quotes no further cause of a verdict.
+fn repeats(old: &Waiting, new: &Waiting) -> bool {
+    let is_further = |cause: &Cause| {
+        let quoted = format!(" {}: ", cause.name());
+        new.message.contains(&quoted) && !old.message.contains(&quoted)
+    };
+    old.reason == new.reason && old.member == new.member && !Cause::ALL.iter().any(is_further)
+}
+
 /// An Event that cannot be stored stops nothing.
 pub(crate) async fn publish(scope: &Scope<'_>, objects: &ClusterObjects, event: ClusterEvent) {
     let event = Event {
@@ -133,4 +141,36 @@ fn authority_event(old: &QuorateClusterStatus, new: &QuorateClusterStatus) -> Op
         note: new.message.clone(),
         action: "Reconcile".to_owned(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use health::Finding;
+    use manifests::HostTemplate;
+
+    use super::*;
+    use crate::fixtures::Fixture;
+    use crate::status::cluster::cluster_status;
+
+    #[test]
+    fn each_new_cause_of_a_member_is_one_warning_without_control_characters() {
+        let mut old = QuorateClusterStatus::default();
+        let mut notes = |cause, text: &str| {
+            let mut fixture = Fixture::settled_with(3);
+            let mut responses = fixture.responses();
+            let sick = responses.by_member.get_mut("a-1").expect("a member");
+            sick.status.errors.push(Finding::new(cause, text).to_string());
+            let current = fixture.plan(responses, 1000);
+            let new = cluster_status(&current, None, &HostTemplate::default());
+            let mut events = new_events(&old, &new, Some(&current.plan));
+            old = new;
+            events.retain(|event| event.kind == EventType::Warning);
+            events.iter().map(|event| event.note.clone()).collect::<Vec<_>>().join("|")
+        };
+        let first = notes(Cause::DiskSlow, "for\x1b2 s");
+        let finding = Finding::new(Cause::DiskSlow, "for 2 s").to_string();
+        assert!(first.contains("data-a-1") && first.contains(&finding), "{first}");
+        assert_eq!(notes(Cause::DiskSlow, "for 3 s"), "");
+        assert!(notes(Cause::DiskHangs, "for 4 s").contains("DiskHangs: for 4 s"));
+    }
 }

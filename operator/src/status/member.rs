@@ -4,6 +4,7 @@ use crd::{
     ConditionStatus, ConditionType, Health, MemberSummary, QuorateMember, QuorateMemberStatus,
     Reason, Role, Waiting, set_condition,
 };
+use health::Cause;
 use kube::ResourceExt as _;
 use manifests::HostTemplate;
 use planner::{Observed, Probe};
@@ -87,9 +88,12 @@ pub(crate) fn member_status(
         crd::Health::Unhealthy => (ConditionStatus::False, Reason::Failed),
         crd::Health::Unknown => (ConditionStatus::Unknown, Reason::Unreachable),
     };
+    let verdict = object.and_then(|object| verdict(&object.probe));
     let message = match new.health {
         crd::Health::Healthy => "the member serves clients",
-        crd::Health::Unhealthy => "the member answers, but does not serve clients",
+        crd::Health::Unhealthy => {
+            verdict.as_deref().unwrap_or("the member answers, but does not serve clients")
+        }
         crd::Health::Unknown => "the member does not answer",
     };
     let ready = crd::condition(
@@ -135,6 +139,16 @@ pub(super) fn member_summary(
         new.since = Some(time(observed.now_ms));
     }
     new
+}
+
+/// The first cause with its next step. Without the numbers of the error, it does not change with
+/// every poll.
+fn verdict(probe: &Probe) -> Option<String> {
+    let Probe::Answered(answer) = probe else {
+        return None;
+    };
+    let cause = Cause::of_error(answer.errors.first()?)?;
+    Some(format!("the member reports {}; {}", cause.name(), cause.next_step()))
 }
 
 fn health(probe: &Probe) -> Health {

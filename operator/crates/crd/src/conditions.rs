@@ -114,6 +114,8 @@ names! {
         UnknownMember,
         /// Enough voters answer, but there is no leader.
         NoLeader,
+        /// Enough voters answer, but no write commits, as in an outage of the storage.
+        NothingCommits,
         /// Too few voters run, but enough have their data.
         QuorumNotRunning,
         /// The operator reaches no member, but the Pods of a quorum are ready.
@@ -130,8 +132,12 @@ names! {
         MemberStarting,
         /// A member's Pod cannot start.
         MemberCannotStart,
-        /// A member reports that its disk hangs or is full.
+        /// A member reports that its disk hangs, is full or is slow.
         DiskFailing,
+        /// A member reports another fault, such as that it is cut off or falls behind.
+        MemberUnhealthy,
+        /// A member reports something that may become a fault, such as a throttled CPU.
+        MemberWarning,
         /// A member is healthy, but another container of its Pod is not ready.
         SidecarNotReady,
         /// A member is healthy, but Kubernetes does not report its Pod as ready.

@@ -76,15 +76,18 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "(compact-hash|corrupt|downgrade)-check-time",
             "grpc-keepalive-(min-time|interval|timeout)",
             "raft-(read|write)-timeout",
+            "scrub-interval",
             "warning-(apply|unary-request)-duration",
         ],
     ),
     (
         "true|false",
         &[
+            "auto-(repair|withdraw)",
             "enable-(distributed-tracing|grpc-gateway|log-rotation|pprof)",
             "initial-election-tick-advance",
             "memory-mlock",
+            "repair-diverged",
             "socket-reuse-(port|address)",
             "usage",
         ],

@@ -51,7 +51,7 @@ pub use host::{Error, Host, HostTemplate};
 pub use member::member_object;
 pub use names::*;
 pub use network_policy::network_policy;
-pub use pod::{Begin, Settings, identifies_by_certificate, pod, shared_arguments};
+pub use pod::{Begin, READINESS_PATH, Settings, identifies_by_certificate, pod, shared_arguments};
 pub use revision::{revision, template};
 pub use secrets::{
     certificate, certificate_lifetime_s, client_url, password_secret, secret, server_names,

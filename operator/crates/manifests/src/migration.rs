@@ -74,7 +74,7 @@ pub fn check_pod(cluster: &QuorateCluster, settings: &Settings) -> Pod {
     let spec = pod.spec.get_or_insert_default();
     spec.restart_policy = Some("OnFailure".to_owned());
     let own = spec.containers.remove(0);
-    let mut env = own.env.unwrap_or_default();
+    let mut env = cluster.spec.pod_template.env.clone();
     let mut mounts = own.volume_mounts.unwrap_or_default();
     if tls.enabled {
         let secret = secret_volume("quorate-operator", &operator_secret_name(&cluster_name));

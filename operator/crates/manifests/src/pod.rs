@@ -7,10 +7,10 @@ use crd::{
     QuorateCluster, QuorateMember, StorageType, Transport,
 };
 use k8s_openapi::api::core::v1::{
-    Affinity, Container, ContainerPort, EmptyDirVolumeSource, HTTPGetAction, LocalObjectReference,
-    PersistentVolumeClaimVolumeSource, Pod, PodAffinityTerm, PodAntiAffinity, PodSpec, Probe,
-    ResourceRequirements, SecretVolumeSource, TopologySpreadConstraint, Volume, VolumeMount,
-    WeightedPodAffinityTerm,
+    Affinity, Container, ContainerPort, EmptyDirVolumeSource, EnvVar, HTTPGetAction,
+    LocalObjectReference, PersistentVolumeClaimVolumeSource, Pod, PodAffinityTerm, PodAntiAffinity,
+    PodSpec, Probe, ResourceRequirements, SecretVolumeSource, TopologySpreadConstraint, Volume,
+    VolumeMount, WeightedPodAffinityTerm,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{
@@ -42,6 +42,10 @@ const STARTUP_S: i32 = 3600;
 /// Short, because clients wait for a member after a restart.
 const READINESS_S: i32 = 2;
 
+/// While nothing commits, every member reports it. The Service would then have no endpoint, and
+/// clients could no longer connect to read and to renew their leases.
+pub const READINESS_PATH: &str = "/readyz?exclude=NothingCommits";
+
 /// The liveness probe depends on the process only, so the loss of the quorum restarts no member.
 const LIVENESS_S: i32 = 5;
 const LIVENESS_FAILURES: i32 = 6;
@@ -60,6 +64,11 @@ const LIVENESS_FAILURES: i32 = 6;
 /// it, a store that is never compacted is compared only at starts. `spec.options.autoCompaction`
 /// compacts it; Kubernetes compacts its own store.
 const CHECKS: &str = "InitialCorruptCheck=true,CompactHashCheck=true";
+
+/// With this variable, a member whose hash alone differs fetches the database of a peer instead.
+/// Older images only warn of it, whereas an unknown flag would end their start. It is no part of the
+/// revision, so it restarts no member.
+const REPAIR_DIVERGED: &str = "ETCD_REPAIR_DIVERGED";
 
 const JWT_VOLUME: &str = "quorate-jwt";
 
@@ -293,7 +302,7 @@ fn container(
             port("peer", PEER_PORT),
             port("metrics", METRICS_PORT),
         ]),
-        env: some(template.pod_template.env.clone()),
+        env: Some(variables(&template.pod_template)),
         resources: Some(resources(&template.pod_template)),
         volume_mounts: Some(mounts(template)),
         security_context: Some(container_security(&template.pod_template)),
@@ -310,11 +319,21 @@ fn container(
         readiness_probe: Some(Probe {
             period_seconds: Some(READINESS_S),
             failure_threshold: Some(2),
-            ..probe("/readyz")
+            ..probe(READINESS_PATH)
         }),
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         ..Container::default()
     }
+}
+
+/// A variable of the user replaces that of the operator.
+fn variables(overrides: &PodTemplate) -> Vec<EnvVar> {
+    let mut variables = overrides.env.clone();
+    if variables.iter().all(|variable| variable.name != REPAIR_DIVERGED) {
+        let value = Some("true".to_owned());
+        variables.push(EnvVar { name: REPAIR_DIVERGED.to_owned(), value, value_from: None });
+    }
+    variables
 }
 
 /// The init container that gives the volume to the member's user.

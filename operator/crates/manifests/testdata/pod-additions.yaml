@@ -57,6 +57,8 @@ spec:
     env:
     - name: TZ
       value: UTC
+    - name: ETCD_REPAIR_DIVERGED
+      value: 'true'
     image: ghcr.io/quorate/quorate:patched@sha256:0123
     imagePullPolicy: IfNotPresent
     livenessProbe:
@@ -81,7 +83,7 @@ spec:
     readinessProbe:
       failureThreshold: 2
       httpGet:
-        path: /readyz
+        path: /readyz?exclude=NothingCommits
         port: metrics
         scheme: HTTP
       periodSeconds: 2

@@ -58,6 +58,9 @@ spec:
     - --snapshot-count=5000
     - --heartbeat-interval=50
     - --election-timeout=1500
+    env:
+    - name: ETCD_REPAIR_DIVERGED
+      value: 'true'
     image: registry.example/quorate:0.1.0
     imagePullPolicy: Always
     livenessProbe:
@@ -82,7 +85,7 @@ spec:
     readinessProbe:
       failureThreshold: 2
       httpGet:
-        path: /readyz
+        path: /readyz?exclude=NothingCommits
         port: metrics
         scheme: HTTP
       periodSeconds: 2

@@ -59,6 +59,9 @@ spec:
     - --peer-client-cert-auth=true
     - --peer-cert-allowed-hostname=orders-peers.shop.svc
     - --peer-skip-client-san-verification=true
+    env:
+    - name: ETCD_REPAIR_DIVERGED
+      value: 'true'
     image: ghcr.io/quorate/quorate:0.1.0
     imagePullPolicy: IfNotPresent
     livenessProbe:
@@ -83,7 +86,7 @@ spec:
     readinessProbe:
       failureThreshold: 2
       httpGet:
-        path: /readyz
+        path: /readyz?exclude=NothingCommits
         port: metrics
         scheme: HTTP
       periodSeconds: 2

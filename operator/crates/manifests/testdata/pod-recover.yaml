@@ -48,6 +48,9 @@ spec:
     - --strict-reconfig-check=true
     - --max-learners=2
     - --feature-gates=InitialCorruptCheck=true,CompactHashCheck=true
+    env:
+    - name: ETCD_REPAIR_DIVERGED
+      value: 'true'
     image: ghcr.io/quorate/quorate:0.1.0
     imagePullPolicy: IfNotPresent
     livenessProbe:
@@ -72,7 +75,7 @@ spec:
     readinessProbe:
       failureThreshold: 2
       httpGet:
-        path: /readyz
+        path: /readyz?exclude=NothingCommits
         port: metrics
         scheme: HTTP
       periodSeconds: 2

@@ -136,6 +136,10 @@ pub(crate) fn conditions(
         None => available,
     };
     let degraded = degraded(facts, state, available, waiting);
+    let fault = waiting.iter().find(|reason| reason.is_member_fault());
+    let why_degraded = fault
+        .filter(|_| degraded.1 == "VoterUnhealthy")
+        .map_or_else(|| counted.clone(), |fault| format!("{counted}: {}", fault.message(observed)));
 
     vec![
         match phase {
@@ -148,7 +152,7 @@ pub(crate) fn conditions(
         },
         condition(Kind::Available, available.0, available.1, counted.as_str()),
         condition(Kind::Progressing, works, why_at_work, progress.as_str()),
-        condition(Kind::Degraded, degraded.0, degraded.1, counted),
+        condition(Kind::Degraded, degraded.0, degraded.1, why_degraded),
         condition(Kind::QuorumHealthy, quorum_healthy.0, quorum_healthy.1, tolerated),
         condition(Kind::Reconciling, works, why_at_work, progress),
         condition(
@@ -218,7 +222,9 @@ fn available(facts: &Facts<'_>, summary: &Summary, state: Phase) -> (Truth, &'st
     }
     match why_no_quorum(facts) {
         why @ WaitingOn::QuorumUnreachable { .. } => (Truth::Unknown, why.reason()),
-        why @ WaitingOn::NoLeader { .. } => (Truth::False, why.reason()),
+        why @ (WaitingOn::NoLeader { .. } | WaitingOn::NothingCommits) => {
+            (Truth::False, why.reason())
+        }
         _ if facts.is_stopped_on_purpose() => (Truth::False, "Starting"),
         why => (Truth::False, why.reason()),
     }
@@ -285,6 +291,7 @@ fn without_quorum(facts: &Facts<'_>, state: Phase, waiting: &[WaitingOn]) -> Str
                 | WaitingOn::QuorumNotRunning { .. }
                 | WaitingOn::QuorumUnreachable { .. }
                 | WaitingOn::NoLeader { .. }
+                | WaitingOn::NothingCommits
                 | WaitingOn::AdoptionIncomplete { .. }
         )
     };

@@ -12,7 +12,7 @@ mod volumes;
 
 use std::time::Duration;
 
-use quorum::{Member, MemberId, Role, Step, Verdict, View, check_step, need};
+use quorum::{Fault, Member, MemberId, Role, Step, Verdict, View, check_step, need};
 
 use crate::{
     Answer, Broken, ClusterMember, KeptVolume, MemberObject, Membership, Observed, Operation,
@@ -276,6 +276,15 @@ pub(crate) fn answer(object: &MemberObject) -> Option<&Answer> {
         Probe::Answered(answer) => Some(answer),
         _ => None,
     }
+}
+
+/// The fault that a member reports about itself.
+pub(crate) fn fault(object: &MemberObject) -> Option<Fault> {
+    Fault::of(&answer(object)?.errors, false)
+}
+
+pub(crate) fn has_disk_fault(object: &MemberObject) -> bool {
+    matches!(fault(object), Some(Fault::Disk | Fault::SlowDisk))
 }
 
 pub(crate) fn pod(object: &MemberObject) -> Option<&PodFacts> {

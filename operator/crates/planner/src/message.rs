@@ -5,10 +5,11 @@
 
 use std::fmt::Write as _;
 
+use crate::facts::{answer, has_disk_fault, is_terminating};
 use crate::waiting::Span;
 use crate::{
     Action, Broken, MemberObject, Observed, OperationKind, Outcome, Pending, Pod, PodFacts,
-    PodPhase, Probe, WaitingOn,
+    PodPhase, Probe, Replace, WaitingOn,
 };
 
 /// Shorter durations are not shown, because most starts take less.
@@ -21,14 +22,25 @@ impl WaitingOn {
         let sentence = match self {
             WaitingOn::MemberStarting { member, .. } => found(member)
                 .and_then(|object| no_node(object).or_else(|| starting(object, observed))),
-            WaitingOn::DiskFailing { member } => found(member)
-                .and_then(|object| crate::facts::answer(object)?.errors.first())
-                .map(|error| {
-                    format!(
-                        "{member} runs, but reports: {error}; repair or grow its volume, or \
-                         replace the member with `kubectl delete quoratemember {member}`"
-                    )
-                }),
+            WaitingOn::DiskFailing { member } => {
+                found(member).and_then(|object| disk_failing(object, observed))
+            }
+            WaitingOn::MemberUnhealthy { member } => found(member)
+                .and_then(answer)
+                .map(|answer| format!("{self}: {}", answer.errors.join(". "))),
+            WaitingOn::MemberWarning { member } => found(member)
+                .and_then(answer)
+                .map(|answer| format!("{self}: {}", answer.warnings.join(". "))),
+            WaitingOn::NothingCommits => Some(nothing_commits(observed)),
+            // A process that hangs on its disk keeps its Pod as a lost node does.
+            WaitingOn::ReplacementDue { member, why: Replace::NodeSilent, .. }
+            | WaitingOn::ReplacementsUsedUp { member, why: Replace::NodeSilent, .. }
+            | WaitingOn::ReplacementNotAllowed { member, why: Replace::NodeSilent } => {
+                found(member).filter(|object| is_terminating(object)).map(|_| {
+                    let why = Replace::NodeSilent.to_string();
+                    self.to_string().replace(&why, "whose pod does not end")
+                })
+            }
             WaitingOn::MemberUnreachable { member } => found(member)
                 .and_then(|object| failing_ms(object, observed))
                 .map(|for_ms| {
@@ -92,6 +104,41 @@ impl WaitingOn {
     }
 }
 
+/// Names the disk as Kubernetes does, because the member knows only its path.
+fn disk_failing(object: &MemberObject, observed: &Observed) -> Option<String> {
+    let name = &object.name;
+    let mut text = format!("{name} reports a fault of its disk");
+    if !observed.desired.storage.ephemeral {
+        let _ = write!(text, ", the volume claim data-{name}");
+    }
+    if let Some(node) = node(object) {
+        let _ = write!(text, " on node {node}");
+    }
+    let _ = write!(text, ": {}", answer(object)?.errors.join(". "));
+    // Without a quorum the member cannot be replaced, and its data may be needed.
+    if observed.membership.is_some() && !object.deletion_requested {
+        let _ = write!(
+            text,
+            ". If the volume cannot be repaired or grown, replace the member with `kubectl delete \
+             quoratemember {name}`"
+        );
+    }
+    Some(text)
+}
+
+/// Names the members whose disks are the cause; failing that, quotes a member.
+fn nothing_commits(observed: &Observed) -> String {
+    let reason = WaitingOn::NothingCommits;
+    let failing = observed.members.iter().filter(|object| has_disk_fault(object));
+    let mut failing: Vec<&str> = failing.map(|object| object.name.as_str()).collect();
+    failing.sort_unstable();
+    if !failing.is_empty() {
+        return format!("{reason}; check the disks of {}", and(&failing));
+    }
+    let stall = observed.members.iter().find_map(|object| answer(object)?.commit_stall.as_ref());
+    stall.map_or_else(|| reason.to_string(), |stall| format!("{reason}: {stall}"))
+}
+
 /// For a volume whose zone has no node, as after a node pool was scaled to zero.
 fn no_node(object: &MemberObject) -> Option<String> {
     let place = crate::facts::volume(object)?.node_needed_in.as_ref()?;
@@ -150,9 +197,12 @@ fn starting(object: &MemberObject, observed: &Observed) -> Option<String> {
             let problem = pod.problem.as_ref()?;
             Some(format!("{name} runs and has not answered for {since}: {problem}"))
         }
-        PodPhase::Running { .. } if for_ms >= LONG_MS => {
+        // A process that has run for long does not start: it has served before.
+        PodPhase::Running { .. } if for_ms >= LONG_MS || !pod.starting => {
             let state = if silent { "has not answered" } else { "answers, but has served no read" };
-            Some(format!("{name} runs and {state} for {}; see `kubectl logs {name}`", Span(for_ms)))
+            let since =
+                if for_ms < 1000 { String::new() } else { format!(" for {}", Span(for_ms)) };
+            Some(format!("{name} runs and {state}{since}; see `kubectl logs {name}`"))
         }
         _ => None,
     }

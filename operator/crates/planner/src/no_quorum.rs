@@ -1,6 +1,6 @@
 //! The reason why a cluster has no quorum, for its plan and its conditions.
 
-use crate::facts::{Facts, answer, broken, pod};
+use crate::facts::{Facts, answer, broken, has_disk_fault, pod};
 use crate::{MemberObject, Migration, PodPhase, Survivor, Volume, VolumePhase, WaitingOn};
 
 /// A change of the leader or of the membership interrupts reads for much less than this.
@@ -39,6 +39,13 @@ pub(crate) fn why_no_quorum(facts: &Facts<'_>) -> WaitingOn {
     let stopped = facts.last_voters();
     let stopped: Vec<_> = stopped.filter(|voter| facts.is_stopped_intact(voter)).collect();
     if answering >= needed {
+        // The operator's own requests fail in both cases, because one of them is an entry of the log.
+        let failing = facts.last_voters().filter(|voter| has_disk_fault(voter)).count();
+        let is_stalled =
+            facts.last_voters().filter_map(answer).any(|answer| answer.commit_stall.is_some());
+        if is_stalled || answering - failing < needed {
+            return WaitingOn::NothingCommits;
+        }
         return WaitingOn::NoLeader { answering, needed };
     }
     // The readiness probe is a linearizable read, which needs a quorum.

@@ -4,6 +4,7 @@
 mod bootstrap;
 mod cleanup;
 mod continue_operation;
+mod findings;
 mod hibernate;
 mod migrate;
 mod next_operation;
@@ -40,6 +41,7 @@ pub fn plan(observed: &Observed, policy: &Policy) -> Plan {
     let mut planner = Planner { facts: Facts::of(observed, policy), waiting: Vec::new() };
     let action = planner.decide();
     planner.omit_passing_refusals();
+    planner.report_findings();
     planner.report_deleted_claims();
     planner.report_unused_volumes();
     planner.report_shared_nodes();
@@ -77,6 +79,7 @@ impl<'a> Planner<'a> {
             Planner::start_again,
             Planner::repair,
             Planner::without_quorum,
+            Planner::without_commits,
             // There is a quorum.
             Planner::services,
             Planner::unknown_members,
@@ -471,8 +474,8 @@ impl<'a> Planner<'a> {
             let pending = Some(pending);
             return self.wait(WaitingOn::MemberStarting { member, pending });
         }
-        if crate::facts::answer(object).is_some_and(|answer| !answer.errors.is_empty()) {
-            return self.wait(WaitingOn::DiskFailing { member });
+        if let Some(fault) = findings::reported_fault(object) {
+            return self.wait(fault);
         }
         let good_since = crate::facts::answer(object).and_then(|answer| answer.good_since_ms);
         let Some(good_since) = good_since else {

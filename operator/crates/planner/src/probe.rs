@@ -43,6 +43,10 @@ pub struct Answer {
     pub applied_index: u64,
     /// The errors of its status that are about itself, such as a disk that hangs.
     pub errors: Vec<String>,
+    /// Its error while entries wait for a commit, although there is a leader.
+    pub commit_stall: Option<String>,
+    /// Its findings that are no errors, such as a throttled CPU. No decision depends on them.
+    pub warnings: Vec<String>,
     /// Quorate's version, from the Pod's label: members report only etcd's version.
     pub version: Option<Version>,
     /// In bytes.

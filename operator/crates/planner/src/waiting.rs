@@ -63,6 +63,8 @@ pub enum WaitingOn {
     MemberUnreachable { member: String },
     /// Enough voters answer, and there is no leader.
     NoLeader { answering: usize, needed: usize },
+    /// Enough voters answer, and no write commits, as in an outage of the storage.
+    NothingCommits,
     /// A user's request to recover the quorum is refused.
     RecoveryRefused(RecoveryRefused),
     /// Members that could form a quorum without the survivor may return.
@@ -84,8 +86,12 @@ pub enum WaitingOn {
     },
     /// A member's Pod cannot start. A new revision that may repair it is applied at once.
     MemberCannotStart { member: String, how: Broken },
-    /// A member answers, but reports that its disk hangs or is full.
+    /// A member answers, but reports that its disk hangs, is full or is slow.
     DiskFailing { member: String },
+    /// A member answers, but reports another fault of its own, such as that it is cut off.
+    MemberUnhealthy { member: String },
+    /// A member reports something that may become a fault. For information only.
+    MemberWarning { member: String },
     /// A member is healthy, but another container of its Pod is not ready.
     SidecarNotReady { member: String, container: String },
     /// A member is healthy, but Kubernetes does not report its Pod as ready.
@@ -376,6 +382,7 @@ impl WaitingOn {
             WaitingOn::QuorumUnreachable { .. } => "QuorumUnreachable",
             WaitingOn::MemberUnreachable { .. } => "MemberUnreachable",
             WaitingOn::NoLeader { .. } => "NoLeader",
+            WaitingOn::NothingCommits => "NothingCommits",
             WaitingOn::RecoveryRefused(_) => "RecoveryRefused",
             WaitingOn::OthersMayDecide { .. } => "OthersMayDecide",
             WaitingOn::QuorumUnsafe(_) => "QuorumUnsafe",
@@ -383,6 +390,8 @@ impl WaitingOn {
             WaitingOn::MemberStarting { .. } => "MemberStarting",
             WaitingOn::MemberCannotStart { .. } => "MemberCannotStart",
             WaitingOn::DiskFailing { .. } => "DiskFailing",
+            WaitingOn::MemberUnhealthy { .. } => "MemberUnhealthy",
+            WaitingOn::MemberWarning { .. } => "MemberWarning",
             WaitingOn::SidecarNotReady { .. } => "SidecarNotReady",
             WaitingOn::PodNotReady { .. } => "PodNotReady",
             WaitingOn::MemberSettling { .. } => "MemberSettling",
@@ -428,6 +437,8 @@ impl WaitingOn {
             | WaitingOn::MemberStarting { member, .. }
             | WaitingOn::MemberCannotStart { member, .. }
             | WaitingOn::DiskFailing { member }
+            | WaitingOn::MemberUnhealthy { member }
+            | WaitingOn::MemberWarning { member }
             | WaitingOn::SidecarNotReady { member, .. }
             | WaitingOn::PodNotReady { member }
             | WaitingOn::MemberSettling { member, .. }
@@ -501,6 +512,7 @@ impl WaitingOn {
                 | WaitingOn::DeletionProtected
                 | WaitingOn::VolumesLeftAlone { .. }
                 | WaitingOn::VotersShareNode { .. }
+                | WaitingOn::MemberWarning { .. }
                 | WaitingOn::RemovedByOthers { .. }
                 | WaitingOn::RecoveryRefused(
                     RecoveryRefused::NotLost | RecoveryRefused::UnderWay { .. }
@@ -513,8 +525,14 @@ impl WaitingOn {
         // While clients write, the other voter is behind at most moments.
         let passes = matches!(self, WaitingOn::SurvivorNotReady { .. });
         let is_removed = matches!(self, WaitingOn::RemovedByOthers { .. });
-        let has_fault = matches!(self, WaitingOn::DiskFailing { .. });
-        self.is_stalled() || self.is_blocked() && !passes || is_removed || has_fault
+        let is_finding = self.is_member_fault()
+            || matches!(self, WaitingOn::MemberWarning { .. } | WaitingOn::NothingCommits);
+        self.is_stalled() || self.is_blocked() && !passes || is_removed || is_finding
+    }
+
+    /// A member reports a fault of its own.
+    pub(crate) fn is_member_fault(&self) -> bool {
+        matches!(self, WaitingOn::DiskFailing { .. } | WaitingOn::MemberUnhealthy { .. })
     }
 
     /// A step was refused to protect the quorum. Listed in `status.blocked`.

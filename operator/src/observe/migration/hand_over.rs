@@ -120,7 +120,7 @@ mod tests {
                 db_size_quota: 1000,
                 ..Default::default()
             };
-            MemberStatus { status, served: true }
+            MemberStatus { status, served: true, warnings: Vec::new() }
         };
         let etcd = pb::Member { id: ETCD, name: "etcd-0".to_owned(), ..Default::default() };
         MemberResponses {

@@ -2,7 +2,7 @@
 //! removed members, set labels, resolve alarms, maintain the disruption budget. Also the deletion
 //! of the cluster.
 
-use crate::facts::{answer, claim_deleted, pod, volume};
+use crate::facts::{answer, claim_deleted, fault, pod, volume};
 use crate::{
     Action, AlarmKind, MemberId, MemberObject, OperationKind, Part, Pod, PodPhase, Remedy,
     Retention, Role, Volume, VolumePhase, WaitingOn, Why,
@@ -365,6 +365,15 @@ impl<'a> Planner<'a> {
             } else {
                 self.note(WaitingOn::EvictionsRefused { voters });
             }
+        } else {
+            // The budget counts ready Pods, and a member with a full or slow disk may still be ready.
+            let is_miscounted = |voter: &&MemberObject| {
+                let is_ready =
+                    pod(voter).is_some_and(|pod| pod.phase == PodPhase::Running { ready: true });
+                is_ready && fault(voter).is_some()
+            };
+            let miscounted = self.facts.voter_objects().filter(is_miscounted).count();
+            min_available = voters.min(min_available + miscounted);
         }
         // Its data would be lost with the eviction.
         if self.facts.voter_objects().any(claim_deleted) {

@@ -103,7 +103,13 @@ impl Display for WaitingOn {
                  reaches none of them on port 2379; check for a NetworkPolicy or service mesh that blocks the \
                  operator"
             ),
-            WaitingOn::DiskFailing { member } => write!(f, "the disk of {member} hangs or is full"),
+            WaitingOn::DiskFailing { member } => write!(f, "{member} reports a fault of its disk"),
+            WaitingOn::MemberUnhealthy { member } => write!(f, "{member} reports a fault"),
+            WaitingOn::MemberWarning { member } => write!(f, "{member} reports a warning"),
+            WaitingOn::NothingCommits => f.write_str(
+                "no write commits, although enough voters answer; the operator restarts and \
+                 removes no member meanwhile",
+            ),
             WaitingOn::MemberUnreachable { member } => write!(
                 f,
                 "{member} is ready, but the operator does not reach its port 2379; check for a \

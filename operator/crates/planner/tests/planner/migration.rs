@@ -274,6 +274,8 @@ impl World {
             id: id(number),
             cluster_id: self.cluster_id,
             errors: Vec::new(),
+            commit_stall: None,
+            warnings: Vec::new(),
             good_since_ms: is_good.then_some(process.since),
             bad_since_ms: (!is_good).then_some(process.since),
             leader: self.leader.map(id),

@@ -742,6 +742,8 @@ fn counts_named_members_as_healthy(observed: &Observed, policy: &Policy) -> Plan
                 id: crate::world::id(member.number),
                 cluster_id: planner::ClusterId(0xc1),
                 errors: Vec::new(),
+                commit_stall: None,
+                warnings: Vec::new(),
                 good_since_ms: Some(0),
                 bad_since_ms: None,
                 leader,

@@ -683,6 +683,8 @@ impl World {
                             .get(&number)
                             .map(|_| "its disk does not answer".to_owned()),
                     ),
+                    commit_stall: None,
+                    warnings: Vec::new(),
                     good_since_ms: (good_or_bad == ProbeResult::Good).then_some(member.since),
                     bad_since_ms: (good_or_bad == ProbeResult::Bad).then_some(member.since),
                     leader: self.leader.map(id),

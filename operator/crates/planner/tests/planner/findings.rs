@@ -1,0 +1,179 @@
+//! What the operator shows and does when members report faults or warnings.
+
+use planner::{
+    Action, Answer, Budget, ConditionKind, Observed, Phase, Plan, Pod, PodFacts, PodPhase, Probe,
+    Truth, WaitingOn, check, plan,
+};
+
+use crate::world::{MINUTE, World};
+
+const HANGS: &str = "DiskHangs: a write has not returned for 9 s; repair the disk";
+const CUT_OFF: &str = "CutOff: this member has no leader; check the network";
+const STALL: &str = "NothingCommits: no write has committed for 5 s; check the disks";
+
+fn answer(observed: &mut Observed, number: usize) -> &mut Answer {
+    let Probe::Answered(answer) = &mut observed.members[number].probe else {
+        panic!("a healthy member answers");
+    };
+    answer
+}
+
+fn pod(observed: &mut Observed, number: usize) -> &mut PodFacts {
+    let Pod::Present(pod) = &mut observed.members[number].pod else {
+        panic!("a healthy cluster has Pods");
+    };
+    pod
+}
+
+/// The member has reported this error for a minute, and its Pod is not ready.
+fn report(observed: &mut Observed, number: usize, error: &str) {
+    let since_ms = observed.now_ms - MINUTE;
+    let answer = answer(observed, number);
+    answer.errors.push(error.to_owned());
+    answer.good_since_ms = None;
+    answer.bad_since_ms = Some(since_ms);
+    pod(observed, number).phase = PodPhase::Running { ready: false };
+}
+
+fn checked_plan(observed: &Observed) -> Plan {
+    let policy = World::healthy(3).policy;
+    let plan = plan(observed, &policy);
+    check(observed, &policy, &plan).expect("the plan is safe");
+    plan
+}
+
+fn reasons(plan: &Plan) -> Vec<&str> {
+    plan.waiting.iter().map(WaitingOn::reason).collect()
+}
+
+fn condition(plan: &Plan, kind: ConditionKind) -> (Truth, &str, &str) {
+    let found = plan.summary.conditions.iter().find(|condition| condition.kind == kind);
+    let found = found.expect("it is always there");
+    (found.status, found.reason, &found.message)
+}
+
+/// The target asks for a new revision, which no member has.
+fn outdate(observed: &mut Observed) {
+    "r2".clone_into(&mut observed.desired.revision);
+    "r2".clone_into(&mut observed.recorded.target.as_mut().expect("a target").revision);
+}
+
+#[test]
+fn a_disk_is_named_with_its_claim_and_node_also_while_the_cluster_is_paused() {
+    let mut observed = World::healthy(3).observe();
+    report(&mut observed, 2, HANGS);
+    let message = format!(
+        "x-2 reports a fault of its disk, the volume claim data-x-2 on node n2: {HANGS}. If the \
+         volume cannot be repaired or grown, replace the member with `kubectl delete quoratemember x-2`"
+    );
+    let plan = checked_plan(&observed);
+    assert_eq!(condition(&plan, ConditionKind::Ready), (Truth::False, "DiskFailing", &*message));
+    observed.desired.paused = true;
+    let plan = checked_plan(&observed);
+    assert_eq!(reasons(&plan), ["Paused", "DiskFailing"]);
+    assert!(condition(&plan, ConditionKind::Degraded).2.ends_with(&message));
+}
+
+#[test]
+fn a_member_that_is_cut_off_has_no_failing_disk() {
+    let mut observed = World::healthy(3).observe();
+    report(&mut observed, 2, CUT_OFF);
+    let plan = checked_plan(&observed);
+    let message = format!("x-2 reports a fault: {CUT_OFF}");
+    let ready = condition(&plan, ConditionKind::Ready);
+    assert_eq!(ready, (Truth::False, "MemberUnhealthy", &*message));
+    assert!(plan.waiting[0].warns());
+}
+
+#[test]
+fn the_last_member_that_runs_is_not_blamed_for_being_cut_off() {
+    let mut observed = World::healthy(3).observe();
+    report(&mut observed, 2, CUT_OFF);
+    observed.membership = None;
+    for member in &mut observed.members[..2] {
+        member.probe = Probe::Silent { since_ms: 0, failed_since_ms: 0 };
+    }
+    assert!(!reasons(&checked_plan(&observed)).contains(&"MemberUnhealthy"));
+}
+
+#[test]
+fn a_warning_is_shown_and_holds_up_nothing() {
+    let mut observed = World::healthy(3).observe();
+    answer(&mut observed, 1).warnings.push("CpuThrottled: for 40 %; raise the limit".to_owned());
+    let plan = checked_plan(&observed);
+    assert_eq!(plan.summary.phase, Phase::Ready);
+    let messages: Vec<_> = plan.waiting.iter().map(|wait| wait.message(&observed)).collect();
+    assert_eq!(messages, ["x-1 reports a warning: CpuThrottled: for 40 %; raise the limit"]);
+    outdate(&mut observed);
+    assert!(checked_plan(&observed).action.is_some());
+}
+
+#[test]
+fn an_outage_of_the_storage_is_no_lack_of_a_leader() {
+    let mut observed = World::healthy(3).observe();
+    outdate(&mut observed);
+    observed.membership = None;
+    answer(&mut observed, 0).commit_stall = Some(STALL.to_owned());
+    let plan = checked_plan(&observed);
+    let (status, reason, message) = condition(&plan, ConditionKind::Available);
+    assert_eq!((status, reason), (Truth::False, "NothingCommits"));
+    assert!(message.ends_with(STALL), "{message}");
+
+    // As members of earlier versions report it.
+    answer(&mut observed, 0).commit_stall = None;
+    report(&mut observed, 1, HANGS);
+    report(&mut observed, 2, HANGS);
+    let plan = checked_plan(&observed);
+    assert_eq!(plan.action, None);
+    assert_eq!(reasons(&plan), ["NothingCommits", "DiskFailing", "DiskFailing"]);
+    let message = condition(&plan, ConditionKind::Ready).2;
+    assert!(message.ends_with("check the disks of x-1 and x-2"), "{message}");
+    assert!(!plan.waiting[1].message(&observed).contains("kubectl delete"));
+}
+
+#[test]
+fn nothing_restarts_while_the_leader_reports_that_nothing_commits() {
+    let mut observed = World::healthy(3).observe();
+    outdate(&mut observed);
+    assert!(checked_plan(&observed).action.is_some());
+    answer(&mut observed, 0).commit_stall = Some(STALL.to_owned());
+    let plan = checked_plan(&observed);
+    assert_eq!((&plan.action, reasons(&plan)), (&None, vec!["NothingCommits"]));
+}
+
+#[test]
+fn no_voter_is_evicted_while_the_pod_of_a_sick_one_is_ready() {
+    let mut observed = World::healthy(3).observe();
+    report(&mut observed, 2, HANGS);
+    assert_eq!(checked_plan(&observed).action, None);
+    pod(&mut observed, 2).phase = PodPhase::Running { ready: true };
+    let budget = |min| Some(Action::UpdateBudget { min_available: Some(min) });
+    assert_eq!(checked_plan(&observed).action, budget(3));
+    let mut recovered = World::healthy(3).observe();
+    recovered.budget = Budget::Present(3);
+    assert_eq!(checked_plan(&recovered).action, budget(2));
+}
+
+#[test]
+fn a_pod_that_does_not_end_is_not_reported_as_a_lost_node() {
+    let mut observed = World::healthy(3).observe();
+    let since_ms = observed.now_ms - MINUTE;
+    observed.members[2].probe = Probe::Silent { since_ms, failed_since_ms: since_ms };
+    pod(&mut observed, 2).phase = PodPhase::Terminating;
+    pod(&mut observed, 2).node_silent = true;
+    let message = checked_plan(&observed).waiting[0].message(&observed);
+    assert_eq!(message, "x-2, whose pod does not end, will be replaced in 9m0s");
+}
+
+#[test]
+fn a_member_that_has_served_is_not_said_to_start() {
+    let mut observed = World::healthy(3).observe();
+    let now_ms = observed.now_ms;
+    answer(&mut observed, 2).good_since_ms = None;
+    answer(&mut observed, 2).bad_since_ms = Some(now_ms);
+    let message = |observed: &Observed| checked_plan(observed).waiting[0].message(observed);
+    let expected = "x-2 runs and answers, but has served no read; see `kubectl logs x-2`";
+    assert_eq!(message(&observed), expected);
+    pod(&mut observed, 2).starting = true;
+    assert_eq!(message(&observed), "x-2 is starting");
+}

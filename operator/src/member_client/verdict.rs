@@ -1,0 +1,82 @@
+//! Reads the verdict of a member on its own health. Its errors are in `Status`; only the warnings
+//! need a call of their own.
+
+use api::etcdserverpb as pb;
+use health::{Cause, Level, Report, Request};
+use tonic_prost::ProstCodec;
+
+use super::{ANSWER_BYTES_MAX, ASK, Error, Members, answer, bounded};
+
+impl Members {
+    /// The warnings in the form of the errors of `Status`. etcd and earlier versions have none.
+    pub(super) async fn warnings(&self, url: &str) -> Vec<String> {
+        if self.etcd_urls.iter().any(|etcd| etcd == url) {
+            return Vec::new();
+        }
+        let findings = self.report(url).await.map(|report| report.findings).unwrap_or_default();
+        findings
+            .iter()
+            .filter(|finding| finding.level == "warning")
+            .map(|finding| format!("{}: {}; {}", finding.cause, finding.text, finding.next_step))
+            .collect()
+    }
+
+    /// It has as much time as the read next to it.
+    async fn report(&self, url: &str) -> Result<Report, Error> {
+        let client = tonic::client::Grpc::new(self.authorized(url)?);
+        let mut client = client.max_decoding_message_size(ANSWER_BYTES_MAX);
+        let call = async {
+            let ready = client.ready().await;
+            ready.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
+            let path = http::uri::PathAndQuery::from_static(health::METHOD);
+            client.unary(bounded(Request {}, ASK / 2), path, ProstCodec::default()).await
+        };
+        answer("health report", ASK / 2, call).await
+    }
+}
+
+/// Whether the member reports that it cannot serve a linearizable read. While nothing commits, it can.
+pub(super) fn is_out_of_service(status: &pb::StatusResponse) -> bool {
+    let own = status.errors.iter().filter(|error| quorum::is_own_error(error));
+    own.filter_map(|error| Cause::of_error(error)).any(|cause| cause.level() == Level::Unavailable)
+}
+
+#[cfg(test)]
+mod tests {
+    use health::{Finding, Service, Verdict};
+    use prost::Message as _;
+
+    use super::*;
+    use crate::fixtures::grpc_server;
+
+    #[tokio::test]
+    async fn warnings_have_their_next_step_and_an_earlier_version_has_none() {
+        let warning = Finding::new(Cause::CpuThrottled, "seen");
+        let findings = vec![Finding::new(Cause::DiskHangs, "seen"), warning.clone()];
+        let report = Report::new(&Verdict::new(findings, Service::Serving), Vec::new());
+        let url = grpc_server(Ok(report.encode_to_vec())).await;
+        assert_eq!(Members::default().warnings(&url).await, [warning.to_string()]);
+        let earlier = grpc_server(Err(tonic::Status::unimplemented("unknown service"))).await;
+        assert_eq!(Members::default().warnings(&earlier).await, [""; 0]);
+    }
+
+    #[tokio::test]
+    async fn a_member_that_has_withdrawn_serves_no_read_and_gets_a_new_connection() {
+        let url = grpc_server(Err(tonic::Status::unavailable(api::Error::Withdrawn.text()))).await;
+        let members = Members::default();
+        let served = members.serves_read(&url, &pb::StatusResponse::default()).await;
+        assert!(!served.expect("the member has answered"));
+        assert!(members.channels.lock().is_empty());
+    }
+
+    #[test]
+    fn only_a_member_that_cannot_read_is_out_of_service() {
+        for (cause, expected) in
+            [(Cause::CutOff, true), (Cause::DiskFails, false), (Cause::NothingCommits, false)]
+        {
+            let errors = vec![Finding::new(cause, "seen").to_string()];
+            let status = pb::StatusResponse { errors, ..pb::StatusResponse::default() };
+            assert_eq!(is_out_of_service(&status), expected, "{cause:?}");
+        }
+    }
+}
