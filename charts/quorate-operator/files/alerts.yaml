@@ -164,6 +164,55 @@ groups:
         annotations:
           summary: An alarm blocks writes.
           description: '{{ $labels.namespace }}/{{ $labels.quorate_dev_cluster }} has the alarm {{ $labels.alarm_type }}. Run `kubectl quorate status -n {{ $labels.namespace }} {{ $labels.quorate_dev_cluster }}`.'
+      # The next steps are those of node/crates/health/src/cause.rs; a test compares them.
+      - alert: QuorateMemberUnhealthy
+        expr: quorate_health_finding{MEMBERS, cause=~"DiskHangs|DiskFails|DiskSlow|Damaged|CutOff|FallsBehind|Unstable"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A member runs, but the quorum cannot rely on it.
+          description: |-
+            {{ $labels.namespace }}/{{ $labels.pod }} reports {{ $labels.cause }}:
+            {{- if eq $labels.cause "DiskHangs" }} repair or replace the disk, and restart or remove no other member meanwhile.
+            {{- else if eq $labels.cause "DiskFails" }} free space on the disk, or repair it.
+            {{- else if eq $labels.cause "DiskSlow" }} find out what else uses the disk, or move the member to a faster one.
+            {{- else if eq $labels.cause "Damaged" }} make the other members healthy; unless it then repairs itself, replace this member.
+            {{- else if eq $labels.cause "CutOff" }} check the network and the firewall between this member and the others.
+            {{- else if eq $labels.cause "FallsBehind" }} check the disk and the CPU of this member, and whether large packets from the leader reach it.
+            {{- else if eq $labels.cause "Unstable" }} find the cause of the earlier outages in the member's log; it returns by itself.
+            {{- end }} For details, run `kubectl quorate status -n {{ $labels.namespace }} {{ $labels.quorate_dev_cluster }}`.
+      - alert: QuorateMemberWarning
+        expr: quorate_health_finding{MEMBERS, cause=~"Repaired|PacketLoss|CpuThrottled|FilesUsedUp|ClockDiffers|LogBlocked|ColdReads|Overloaded"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A member reports something that may become a fault.
+          description: |-
+            {{ $labels.namespace }}/{{ $labels.pod }} reports {{ $labels.cause }}:
+            {{- if eq $labels.cause "Repaired" }} check the disk and the memory of this machine, then delete that file.
+            {{- else if eq $labels.cause "PacketLoss" }} check the links, the MTU and the firewall between the members.
+            {{- else if eq $labels.cause "CpuThrottled" }} raise or remove the CPU limit of the member, or reduce its load.
+            {{- else if eq $labels.cause "FilesUsedUp" }} find the client that leaks connections with `quorate top`, or raise the limit of open files.
+            {{- else if eq $labels.cause "ClockDiffers" }} synchronize the clocks of the machines.
+            {{- else if eq $labels.cause "LogBlocked" }} check the program or the disk that receives the member's log.
+            {{- else if eq $labels.cause "ColdReads" }} give the member enough memory for its database, or a faster disk.
+            {{- else if eq $labels.cause "Overloaded" }} find the client that causes the load with `quorate top`, or give the members more resources.
+            {{- end }} For details, run `kubectl quorate status -n {{ $labels.namespace }} {{ $labels.quorate_dev_cluster }}`.
+      # It also finds a member that returns too often for QuorateMemberUnhealthy.
+      - alert: QuorateMemberWithdraws
+        expr: avg_over_time(quorate_withdrawn{MEMBERS}[15m]) > 0.2
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A member sends its clients to the others.
+          description: '{{ $labels.namespace }}/{{ $labels.pod }} was out of service for {{ $value | humanizePercentage }} of 15 minutes. The dashboard and its log have the causes.'
+      - alert: QuorateNothingCommits
+        expr: max by (namespace, quorate_dev_cluster) (quorate_health_finding{MEMBERS, cause="NothingCommits"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No write commits, although there is a leader.
+          description: '{{ $labels.namespace }}/{{ $labels.quorate_dev_cluster }} serves no writes: check the disks of all members, and whether large packets pass between them.'
   - name: quorate-operator
     rules:
       # A hibernated cluster is not available, but ready.
