@@ -12,7 +12,7 @@ use crate::supervisor::SOCKET;
 
 /// The commands that the supervisor accepts.
 pub(crate) const NAMES: &[&str] =
-    &["kill", "start", "replace", "cut", "heal", "signal", "image", "forward", "status"];
+    &["kill", "start", "replace", "cut", "heal", "signal", "image", "forward", "guest", "status"];
 
 /// The directory of all clusters, one subdirectory each. `QUORATE_KUBE_DIR` names a single
 /// cluster's directory instead.

@@ -19,6 +19,9 @@ use crate::relay::Relay;
 /// Port of the API server.
 const PORT: u16 = 6443;
 
+/// Port of a second API server, whose store a scenario provides.
+const GUEST_PORT: u16 = 6444;
+
 /// Time until a node without status updates counts as lost (default 50 s). More than three update
 /// intervals of a kubelet.
 const NODE_SILENCE: &str = "8s";
@@ -48,6 +51,8 @@ pub(crate) struct ControlPlane {
     /// For kubectl on this machine.
     pub kubeconfig: PathBuf,
     _relay: Relay,
+    /// The second API server, and the way to it.
+    guest: Option<(Process, Relay)>,
 }
 
 impl ControlPlane {
@@ -85,10 +90,19 @@ impl ControlPlane {
         let kubeconfig = dir.join("kubeconfig");
         let here = inside.replace(&server.to_string(), &relay.address.to_string());
         fs::write(&kubeconfig, here)?;
-        let mut control =
-            Self { network, processes: Vec::new(), logs, pki, kubeconfig, _relay: relay };
+        let mut control = Self {
+            network,
+            processes: Vec::new(),
+            logs,
+            pki,
+            kubeconfig,
+            _relay: relay,
+            guest: None,
+        };
         control.store(dir, store)?;
-        control.api_server(families)?;
+        let stores: Vec<String> = (0..MEMBERS).map(client_url).collect();
+        let mut api_server = control.api_server(&stores.join(","), PORT, families)?;
+        control.add("kube-apiserver", &mut api_server)?;
         Ok(control)
     }
 
@@ -101,6 +115,25 @@ impl ControlPlane {
         self.controllers()?;
         self.scheduler()?;
         self.dns()
+    }
+
+    /// Starts a second API server on the store with these URLs, and returns its URL on this machine.
+    /// It accepts the certificates of the first.
+    pub(crate) fn start_guest(&mut self, stores: &str, families: &[Family]) -> Result<String> {
+        self.stop_guest();
+        let server = SocketAddr::new(families[0].host(CONTROL), GUEST_PORT);
+        let relay = Relay::start(self.network.pid(), &server.to_string(), &self.logs)?;
+        let url = format!("https://{}", relay.address);
+        let mut command = self.api_server(stores, GUEST_PORT, families)?;
+        self.guest = Some((Process::start("guest-apiserver", &mut command, &self.logs)?, relay));
+        Ok(url)
+    }
+
+    /// Kills the second API server, if it runs.
+    pub(crate) fn stop_guest(&mut self) {
+        if let Some((mut process, _)) = self.guest.take() {
+            process.kill();
+        }
     }
 
     /// Runs kubectl as administrator.
@@ -152,12 +185,11 @@ impl ControlPlane {
         Ok(())
     }
 
-    fn api_server(&mut self, families: &[Family]) -> Result<()> {
-        let stores: Vec<String> = (0..MEMBERS).map(client_url).collect();
+    fn api_server(&self, stores: &str, port: u16, families: &[Family]) -> Result<Command> {
         let flags = [
-            format!("--etcd-servers={}", stores.join(",")),
+            format!("--etcd-servers={stores}"),
             "--bind-address=0.0.0.0".to_owned(),
-            format!("--secure-port={PORT}"),
+            format!("--secure-port={port}"),
             format!("--advertise-address={}", families[0].host(CONTROL)),
             format!("--tls-cert-file={}", self.file("apiserver.crt")),
             format!("--tls-private-key-file={}", self.file("apiserver.key")),
@@ -177,7 +209,8 @@ impl ControlPlane {
             format!("--default-unreachable-toleration-seconds={TOLERATION_S}"),
         ];
         let mut command = self.network.enter(tool("kube-apiserver")?);
-        self.add("kube-apiserver", command.args(flags))
+        command.args(flags);
+        Ok(command)
     }
 
     fn controllers(&mut self) -> Result<()> {

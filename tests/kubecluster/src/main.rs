@@ -106,6 +106,8 @@ kube-cluster signal NODE CONTAINER KILL|STOP|CONT
                                 signals the first process of a container, by container ID
 kube-cluster image FILE.tar     imports an image archive on every node
 kube-cluster forward IP:PORT    prints a local address that forwards to that of a Pod or Service
+kube-cluster guest start URLS   starts a second API server on the store with these URLs, and prints
+                                its own; `guest stop` kills it
 kube-cluster status             shows the processes and nodes
 
 These commands use the running cluster. If several run, set QUORATE_KUBE_DIR to the directory of one.

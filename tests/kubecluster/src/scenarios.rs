@@ -2,7 +2,7 @@
 //! other.
 //!
 //! ```text
-//! images → install → create → scale → faults → drain → upgrade → recover → platforms → delete → migrate → uninstall
+//! images → install → create → scale → faults → drain → upgrade → recover → platforms → hung disk → delete → migrate → uninstall
 //! ```
 //!
 //! From `three_members` on, a client in a Pod writes all the time. After every scenario the cluster
@@ -15,6 +15,7 @@
 
 mod backup;
 mod etcd_image;
+mod hung_disk;
 mod migration;
 mod platforms;
 
@@ -127,6 +128,7 @@ pub(crate) const ALL: &[Scenario] = &[
         needs: Needs::Ipv4Nodes,
         run: platforms::run_without_ipv6,
     },
+    node_failures("hang_a_disk", hung_disk::hang_a_disk),
     any("delete_and_restore", backup::delete_and_restore),
     any("delete", delete),
     Scenario {
@@ -479,7 +481,7 @@ fn drain_two_nodes(test: &TestCluster) -> Result<String> {
             );
             Ok(())
         })?;
-        test.must_not_evict(second)?;
+        test.must_not_evict(NAMESPACE, second)?;
         let Err(refusal) = test.drain(second_node, SHORT_DRAIN) else {
             bail!("the second node was drained although one of three members was down");
         };
@@ -1051,13 +1053,13 @@ impl TestCluster {
         )
     }
 
-    fn evict(&self, pod: &str) -> Result<()> {
+    fn evict(&self, namespace: &str, pod: &str) -> Result<()> {
         let eviction = json!({
             "apiVersion": "policy/v1",
             "kind": "Eviction",
-            "metadata": { "name": pod, "namespace": NAMESPACE },
+            "metadata": { "name": pod, "namespace": namespace },
         });
-        let path = format!("/api/v1/namespaces/{NAMESPACE}/pods/{pod}/eviction");
+        let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}/eviction");
         self.kube.create_raw(&path, &eviction)
     }
 
@@ -1078,8 +1080,8 @@ impl TestCluster {
         Ok(())
     }
 
-    fn must_not_evict(&self, pod: &str) -> Result<()> {
-        let Err(refusal) = self.evict(pod) else {
+    fn must_not_evict(&self, namespace: &str, pod: &str) -> Result<()> {
+        let Err(refusal) = self.evict(namespace, pod) else {
             bail!("the second eviction was allowed although one of three members was down");
         };
         let refusal = format!("{refusal:#}");

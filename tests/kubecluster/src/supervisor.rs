@@ -158,6 +158,10 @@ impl Cluster {
                 self.relays.push(relay);
                 return Ok(address);
             }
+            ["guest", "start", stores] => {
+                return self.control.start_guest(stores, &self.config.families);
+            }
+            ["guest", "stop"] => self.control.stop_guest(),
             ["status"] => return self.status(),
             _ => bail!("unknown command {words:?}"),
         }

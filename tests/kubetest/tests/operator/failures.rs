@@ -12,6 +12,7 @@ use crate::world::{World, whole, world};
 use crate::writer::Writer;
 
 mod damage;
+mod hung_disks;
 mod others;
 
 fn claim_uid(cluster: &Cluster, member: &str) -> String {

@@ -680,7 +680,7 @@ impl Kubelet {
             });
             running.check_exit();
             if !stopped && running.runs.may_start() {
-                running.start(program, &args, &log);
+                running.start(program, &args, variables(pod), &log);
             }
         });
     }
@@ -780,7 +780,13 @@ impl Kubelet {
 }
 
 impl Running {
-    fn start(&mut self, program: &Path, args: &[String], log: &Path) {
+    fn start(
+        &mut self,
+        program: &Path,
+        args: &[String],
+        variables: Vec<(String, String)>,
+        log: &Path,
+    ) {
         let program = program.to_owned();
         let args = args.to_owned();
         let log = log.to_owned();
@@ -793,6 +799,7 @@ impl Running {
             kill_with_thread(&mut Command::new(program))
                 .args(args)
                 .env_clear()
+                .envs(variables)
                 .stdin(Stdio::null())
                 .stdout(log.try_clone().expect("the descriptor can be duplicated"))
                 .stderr(log)
@@ -915,6 +922,13 @@ pub(crate) fn write_secret(dir: &Path, secret: &Secret) {
     fs::rename(&new, dir.join("..data")).expect("the test directory is writable");
 }
 
+/// The variables of the member's container that have their value in the Pod.
+fn variables(pod: &Pod) -> Vec<(String, String)> {
+    let member = pod.spec.iter().filter_map(|spec| spec.containers.first());
+    let all = member.flat_map(|container| container.env.iter().flatten());
+    all.filter_map(|variable| Some((variable.name.clone(), variable.value.clone()?))).collect()
+}
+
 fn log_path(dir: &Path, namespace: &str, pod: &str) -> PathBuf {
     dir.join(format!("{namespace}.{pod}.log"))
 }
@@ -924,7 +938,8 @@ async fn readyz(address: &str, listens: &mut bool) -> bool {
         return false;
     };
     *listens = true;
-    let request = format!("GET /readyz HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    let path = manifests::READINESS_PATH;
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     if stream.write_all(request.as_bytes()).await.is_err() {
         return false;
     }

@@ -52,6 +52,7 @@ mod plugin;
 mod prometheus;
 mod released;
 mod shards;
+mod slow_disks;
 mod specs;
 mod stale_reads;
 mod state;

@@ -3,13 +3,14 @@
 //! To add an alert, add its rule to the chart's `files/alerts.yaml`, a row to docs/kubernetes/monitoring.md, and
 //! `prometheus.assert_fires(&["Name"], || cause the fault)` to a test in this file.
 
-use std::fs::{self, File};
-use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
+use std::fs;
+use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
+use health::{Cause, Level};
 use serde_json::{Value, json};
 use testkit::Signal;
 use tokio::task::JoinSet;
@@ -23,6 +24,7 @@ use crate::namespaces::hibernate;
 use crate::operator::{Operator, Options};
 use crate::pages::Page;
 use crate::prometheus::{Prometheus, items, text, world_with_prometheus};
+use crate::slow_disks::{HANGS_MS, SlowDisks};
 use crate::world::{Ns, World, workspace};
 
 #[test]
@@ -115,17 +117,67 @@ fn a_slow_disk_fires_alerts() {
     let Some(world) = world_with_prometheus(test) else {
         return;
     };
-    let delay_ms = add_image_with_slow_disk(world);
     let mut wanted = spec(1);
-    wanted["image"]["repository"] = json!("registry.invalid/slow-disk");
+    let disks = SlowDisks::install(world, "slow-disk", &mut wanted);
     let (cluster, operator) = start(world, "alerts-disk", &wanted);
     let _client = write(&cluster, 1, 1, STEP);
     let prometheus = Prometheus::start(&cluster, &operator);
     let alerts = ["etcdHighFsyncDurations", "etcdHighCommitDurations", "etcdGRPCRequestsSlow"];
-    prometheus.assert_fires(&alerts, || {
-        let written = delay_ms.write_all_at(&1100_i64.to_ne_bytes(), 0);
-        written.expect("the file is writable");
+    prometheus.assert_fires(&alerts, || disks.delay("q-0", 1100));
+}
+
+#[test]
+fn the_verdicts_of_members_fire_alerts() {
+    let Some(world) = world_with_prometheus("the_verdicts_of_members_fire_alerts") else {
+        return;
+    };
+    let mut wanted = spec(3);
+    let disks = SlowDisks::install(world, "verdicts", &mut wanted);
+    let (cluster, operator) = start(world, "alerts-verdicts", &wanted);
+    let _client = write(&cluster, 1, 1, Duration::from_secs(1));
+    let prometheus = Prometheus::start(&cluster, &operator);
+    let of_one = ["QuorateMemberUnhealthy", "QuorateMemberWithdraws"];
+    prometheus.assert_fires(&of_one, || disks.delay("q-2", HANGS_MS));
+    prometheus.until_description(
+        of_one[0],
+        &format!("q-2 reports DiskHangs: {}.", Cause::DiskHangs.next_step()),
+    );
+    prometheus.until_data(r#"quorate_wal_write_running_seconds{pod="q-2"} > 1"#);
+    assert_panels_have_data(&prometheus, &cluster.ns.name, |title| title.starts_with("Health"));
+    prometheus.assert_fires(&["QuorateNothingCommits"], || {
+        disks.delay("q-0", HANGS_MS);
+        disks.delay("q-1", HANGS_MS);
     });
+    for member in ["q-0", "q-1", "q-2"] {
+        disks.delay(member, 0);
+    }
+    prometheus.until_inactive(&["QuorateMemberUnhealthy", "QuorateNothingCommits"]);
+    prometheus.assert_fires(&["QuorateMemberWarning"], || use_up_files(&cluster, "q-0"));
+}
+
+/// The rules and the dashboard repeat the table of causes, because a metric has no text.
+#[test]
+fn every_cause_has_an_alert_and_its_next_step() {
+    let alerts = chart_file("alerts.yaml");
+    let rules = || items(&alerts["groups"]).flat_map(|group| items(&group["rules"]));
+    let dashboard = chart_file("dashboard.json");
+    let panel = items(&dashboard["panels"]).find(|panel| panel["title"] == "Health findings");
+    let legend = text(&panel.expect("the panel exists")["description"]);
+    for &cause in Cause::ALL {
+        let name = cause.name();
+        assert!(legend.contains(&format!("{name}: {}", cause.next_step())), "{name} in the panel");
+        let alert = match (cause, cause.level()) {
+            // etcdNoLeader reports it.
+            (Cause::NoQuorum, _) => continue,
+            (Cause::NothingCommits, _) => "QuorateNothingCommits",
+            (_, Level::Warning) => "QuorateMemberWarning",
+            _ => "QuorateMemberUnhealthy",
+        };
+        let rule = rules().find(|rule| rule["alert"] == alert).expect("the rule exists");
+        assert!(text(&rule["expr"]).contains(name), "{alert} does not select {name}");
+        let description = text(&rule["annotations"]["description"]);
+        assert!(description.contains(cause.next_step()), "{alert} lacks the next step of {name}");
+    }
 }
 
 #[test]
@@ -276,6 +328,16 @@ fn write(cluster: &Cluster, clients: usize, value_bytes: usize, deadline: Durati
     tasks
 }
 
+/// Lowers the limit of a member's open files to a few more than it has, and opens more connections.
+fn use_up_files(cluster: &Cluster, member: &str) -> Vec<TcpStream> {
+    let processes = cluster.world().kubelet.processes(&cluster.ns.name);
+    let (_, pid) = processes.iter().find(|(name, _)| name == member).expect("the member runs");
+    let open = fs::read_dir(format!("/proc/{pid}/fd")).expect("the member runs").count();
+    run(Command::new("prlimit").args([format!("--pid={pid}"), format!("--nofile={}:", open + 8)]));
+    let address = format!("{}:2379", cluster.address(member));
+    (0..32).map(|_| TcpStream::connect(&address).expect("the member listens")).collect()
+}
+
 /// Stops a member for most of the time, as a low CPU limit does, until the result is dropped.
 fn throttle(cluster: &Cluster, member: &'static str) -> JoinSet<()> {
     let world = cluster.world();
@@ -289,25 +351,4 @@ fn throttle(cluster: &Cluster, member: &'static str) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     tasks.spawn_on(pulses, &world.handle());
     tasks
-}
-
-/// Adds the image `slow-disk`, whose syncs take as many milliseconds as the returned file contains.
-fn add_image_with_slow_disk(world: &World) -> File {
-    let [library, delay, program] =
-        ["so", "ms", "sh"].map(|extension| world.dir().join("slow-disk").with_extension(extension));
-    let source = workspace().join("tests/e2e/testdata/sync.c");
-    run(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]));
-    let script = format!(
-        "#!/bin/sh\nexport LD_PRELOAD='{}' SYNC_DELAY_FILE='{}' SYNC_DELAY_OF=\nexec '{}' \"$@\"\n",
-        library.display(),
-        delay.display(),
-        testkit::quorate().display()
-    );
-    fs::write(&program, script)
-        .and_then(|()| fs::set_permissions(&program, fs::Permissions::from_mode(0o755)))
-        .expect("the test directory is writable");
-    world.kubelet.add_image(concat!("slow-disk:", env!("CARGO_PKG_VERSION")), program);
-    let file = File::create(delay).expect("the test directory is writable");
-    file.set_len(8).expect("the file is writable");
-    file
 }

@@ -125,6 +125,17 @@ impl<'a> Prometheus<'a> {
         });
     }
 
+    /// Waits until the description of an alert with this name contains `part`.
+    pub(crate) fn until_description(&self, alert: &str, part: &str) {
+        self.until(part, || {
+            let rules = self.rules(&[alert]);
+            let mut alerts = rules.iter().flat_map(|rule| items(&rule["alerts"]));
+            let has_it =
+                alerts.any(|alert| text(&alert["annotations"]["description"]).contains(part));
+            has_it.then_some(()).ok_or_else(|| json!(rules).to_string())
+        });
+    }
+
     /// Waits until a query has a result.
     pub(crate) fn until_data(&self, query: &str) {
         let encoded: Vec<String> = query.bytes().map(|byte| format!("%{byte:02x}")).collect();

@@ -190,12 +190,42 @@ fn alter(cluster: &Cluster, member: &str, value: &str) {
     }
 }
 
+/// The operator's replacement is for members that cannot repair themselves.
+fn without_repair() -> Value {
+    let mut wanted = spec(3);
+    wanted["podTemplate"] = json!({"env": [{"name": "ETCD_AUTO_REPAIR", "value": "false"}]});
+    wanted
+}
+
+#[test]
+fn a_member_with_different_data_repairs_itself_and_keeps_its_id() {
+    let Some(world) = world("a_member_with_different_data_repairs_itself_and_keeps_its_id") else {
+        return;
+    };
+    let (cluster, _operator, object) = start_three(world, "repair", &spec(3));
+    let n = cluster.ns.name.as_str();
+    let before = cluster.member_list();
+    let corrupt = follower(&object);
+    let value = "the value on all members";
+    put_and_commit(&cluster, &corrupt, value);
+    stop(&cluster, &corrupt);
+    alter(&cluster, &corrupt, value);
+    world.kubelet.allow_start(n, &corrupt);
+    cluster.until("the report of the repair", STEP * 2, |object| {
+        object["status"]["waiting"].to_string().contains("reports a warning: Repaired: ")
+    });
+    cluster.until_ready(3, STEP);
+    assert_eq!(cluster.member_list(), before);
+    assert_eq!(alarms(&cluster), "");
+    super::assert_same_data(&cluster);
+}
+
 #[test]
 fn members_with_different_data_are_found_and_replaced() {
     let Some(world) = world("members_with_different_data_are_found_and_replaced") else {
         return;
     };
-    let (cluster, operator, object) = start_three(world, "differ", &spec(3));
+    let (cluster, operator, object) = start_three(world, "differ", &without_repair());
     let n = cluster.ns.name.as_str();
     let value = |round: u32| format!("the value of round {round} on all members");
     let read = || {
@@ -267,7 +297,7 @@ fn members_with_damaged_data_are_replaced() {
     let Some(world) = world("members_with_damaged_data_are_replaced") else {
         return;
     };
-    let (cluster, operator, object) = start_three(world, "damage", &spec(3));
+    let (cluster, operator, object) = start_three(world, "damage", &without_repair());
     cluster.etcdctl().ok(&["put", "kept", "yes"]);
 
     // Pages of the database are overwritten while the member is down.
