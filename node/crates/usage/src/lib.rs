@@ -20,7 +20,7 @@ mod traffic;
 pub mod wire;
 
 pub use prefix::is_kubernetes;
-pub use report::{Key, Load, Prefix, Rate, Report, Request, Space, Watchers};
+pub use report::{Key, Load, Order, Prefix, Rate, Report, Request, Space, Watchers};
 pub use scan::Scan;
 pub use traffic::{Call, Client, Sample, Sampler, Traffic, WINDOW_SECONDS_MAX};
 

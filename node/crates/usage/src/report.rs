@@ -113,6 +113,15 @@ pub struct Rate {
     pub seconds_per_second: f64,
 }
 
+/// By what the rows of a load are sorted, the largest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    Requests,
+    Bytes,
+    /// The sum of the calls' durations.
+    Time,
+}
+
 /// The watchers of one client.
 #[derive(Clone, PartialEq, Message, Serialize)]
 pub struct Watchers {
@@ -159,7 +168,49 @@ impl Load {
         Rate::merge(&mut self.methods, other.methods);
         Rate::merge(&mut self.keys, other.keys);
         Rate::merge(&mut self.flows, other.flows);
-        self.keys.truncate(crate::KEYS_LISTED);
+        // A few calls can have most of the bytes or of the time.
+        let mut listed = Vec::new();
+        for order in [Order::Bytes, Order::Time] {
+            order.sort(&mut self.keys);
+            listed.extend(self.keys.iter().take(crate::KEYS_LISTED).map(|key| key.name.clone()));
+        }
+        Order::Requests.sort(&mut self.keys);
+        let mut rank = 0;
+        self.keys.retain(|key| {
+            rank += 1;
+            rank <= crate::KEYS_LISTED || listed.contains(&key.name)
+        });
+    }
+
+    /// Sorts all lists.
+    pub fn sort(&mut self, order: Order) {
+        let Load { seconds: _, clients, prefixes, methods, keys, flows } = self;
+        for rates in [clients, prefixes, methods, keys, flows] {
+            order.sort(rates);
+        }
+    }
+}
+
+impl Order {
+    /// All orders.
+    pub const ALL: [Order; 3] = [Order::Requests, Order::Bytes, Order::Time];
+
+    /// The name in flags and texts.
+    pub fn name(self) -> &'static str {
+        match self {
+            Order::Requests => "requests",
+            Order::Bytes => "bytes",
+            Order::Time => "time",
+        }
+    }
+
+    fn sort(self, rates: &mut [Rate]) {
+        let amount = |rate: &Rate| match self {
+            Order::Requests => rate.requests_per_second,
+            Order::Bytes => rate.bytes_per_second,
+            Order::Time => rate.seconds_per_second,
+        };
+        rates.sort_by(|a, b| amount(b).total_cmp(&amount(a)).then_with(|| a.name.cmp(&b.name)));
     }
 }
 
@@ -176,7 +227,7 @@ impl Rate {
             }
             is_same
         });
-        rates.sort_by(|a, b| b.requests_per_second.total_cmp(&a.requests_per_second));
+        Order::Requests.sort(rates);
     }
 }
 

@@ -1,6 +1,6 @@
-//! A table of bounded size that keeps the most frequent names.
+//! A table of bounded size that keeps the most frequent names, and a few with the most bytes or time.
 //!
-//! It grows to twice its size, and then drops the less frequent half. A count is therefore a lower
+//! It grows to twice its size, and then drops half of its rows. A count is therefore a lower
 //! bound, and exact for a name that was never dropped.
 
 use std::collections::HashMap;
@@ -8,6 +8,9 @@ use std::ops::AddAssign;
 
 /// A longer key is cut, so that clients cannot choose the size of a table.
 const KEY_BYTES_MAX: usize = 256;
+
+/// One in this many rows is kept for its bytes, and as many for their time.
+const HEAVY_SHARE: usize = 8;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sum {
@@ -50,9 +53,10 @@ impl Tally {
     pub(crate) fn trim(&mut self) {
         if self.rows.len() > self.rows_kept {
             let mut rows: Vec<_> = self.rows.drain().collect();
-            rows.select_nth_unstable_by(self.rows_kept, |a, b| {
-                (b.1.count, &a.0).cmp(&(a.1.count, &b.0))
-            });
+            let heavy = self.rows_kept / HEAVY_SHARE;
+            move_largest_first(&mut rows, heavy, |sum| sum.bytes);
+            move_largest_first(&mut rows[heavy..], heavy, |sum| sum.micros);
+            move_largest_first(&mut rows[2 * heavy..], self.rows_kept - 2 * heavy, |sum| sum.count);
             for (_, sum) in rows.drain(self.rows_kept..) {
                 self.dropped += sum;
             }
@@ -64,6 +68,13 @@ impl Tally {
     pub(crate) fn rows(&self) -> impl Iterator<Item = (&[u8], Sum)> {
         self.rows.iter().map(|(name, sum)| (&**name, *sum))
     }
+}
+
+/// There must be more than `count` rows. Of equal ones, the more frequent comes first.
+fn move_largest_first(rows: &mut [(Box<[u8]>, Sum)], count: usize, amount: fn(&Sum) -> u64) {
+    rows.select_nth_unstable_by(count, |(a_name, a), (b_name, b)| {
+        (amount(b), b.count, a_name).cmp(&(amount(a), a.count, b_name))
+    });
 }
 
 /// The part of a key that a table keeps.

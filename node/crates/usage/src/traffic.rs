@@ -271,6 +271,25 @@ mod tests {
     }
 
     #[test]
+    fn one_large_call_and_one_slow_call_are_found_among_many_frequent_ones() {
+        let mut traffic = Traffic::default();
+        let mut add = |call: &Call<'_>| {
+            traffic.add(Duration::ZERO, Sample { of_flow: 1, of_key: Some(1) }, call);
+        };
+        add(&Call { bytes: 1 << 20, ..call(Client::Name("large"), "large") });
+        add(&Call { took: Duration::from_secs(9), ..call(Client::Name("slow"), "slow") });
+        for number in 0..10_000 {
+            let name = (number / 5).to_string();
+            add(&call(Client::Name(&name), &name));
+        }
+        let mut load = traffic.load(Duration::from_secs(1), 60);
+        for (order, name) in [(crate::Order::Bytes, "large"), (crate::Order::Time, "slow")] {
+            load.sort(order);
+            assert_eq!([&load.clients[0].name, &load.keys[0].name], [name; 2]);
+        }
+    }
+
+    #[test]
     fn a_noisy_client_is_first_among_very_many_and_leaves_with_the_window() {
         let mut traffic = Traffic::default();
         let sampler = Sampler::default();

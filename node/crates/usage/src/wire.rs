@@ -1,4 +1,4 @@
-//! Reads single fields of protobuf without decoding or copying the message.
+//! Reads fields of protobuf without decoding or copying the message.
 
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
@@ -16,6 +16,39 @@ pub fn field<'a>(message: &'a [u8], path: &[u32]) -> Option<&'a [u8]> {
         }
         None
     })
+}
+
+/// The value of a field, as far as the encoding shows its type.
+#[derive(Clone, Copy, Debug)]
+pub enum Field<'a> {
+    Varint(u64),
+    Fixed32(u32),
+    Fixed64(u64),
+    Bytes(&'a [u8]),
+}
+
+/// All fields of a message with their numbers; `None` if it is invalid or has groups.
+pub fn fields(mut rest: &[u8]) -> Option<Vec<(u32, Field<'_>)>> {
+    let mut fields = Vec::new();
+    while !rest.is_empty() {
+        let (number, kind) = decode_key(&mut rest).ok()?;
+        let field = match kind {
+            WireType::Varint => Field::Varint(decode_varint(&mut rest).ok()?),
+            WireType::ThirtyTwoBit => {
+                Field::Fixed32(u32::from_le_bytes(rest.split_off(..4)?.try_into().ok()?))
+            }
+            WireType::SixtyFourBit => {
+                Field::Fixed64(u64::from_le_bytes(rest.split_off(..8)?.try_into().ok()?))
+            }
+            WireType::LengthDelimited => {
+                let length = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
+                Field::Bytes(rest.split_off(..length)?)
+            }
+            WireType::StartGroup | WireType::EndGroup => return None,
+        };
+        fields.push((number, field));
+    }
+    Some(fields)
 }
 
 /// The key for which an encoded request counts: that of a transaction's first comparison, or else of
