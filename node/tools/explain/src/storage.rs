@@ -22,6 +22,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Sets the errors, the verdict and the state of the log in the answers. A member that stops answering keeps its
 /// first answer.
 pub(crate) async fn test_all(polled: &mut [PolledEndpoint], target: &Target) {
+    let has_waited = polled.iter().any(|member| member.answer.is_err());
     let mut tests = JoinSet::new();
     for (index, member) in polled.iter().enumerate() {
         let Ok(mut answer) = member.answer.clone() else {
@@ -36,9 +37,11 @@ pub(crate) async fn test_all(polled: &mut [PolledEndpoint], target: &Target) {
         tests.spawn(timeout(DISK_TEST_TIME_MAX, async move {
             let link = target.open(&endpoint).await.ok()?;
             let mut connection = link.without_login().ok()?;
+            let errors = answer.errors.clone();
             test(connection.clone(), &mut answer, committed).await?;
-            // Seconds can have passed since the first report.
-            if answer.health.is_some()
+            let is_outdated = has_waited || answer.errors != errors;
+            if is_outdated
+                && answer.health.is_some()
                 && let Ok(report) = connection.unary(health::METHOD, &health::Request {}).await
             {
                 answer.health = Some(crate::verdict::sanitize(report));
