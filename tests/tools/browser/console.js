@@ -22,7 +22,7 @@ async function keysStayText(page) {
   await page.locator("#value", { hasText: "Secret db" }).waitFor();
   assert.doesNotMatch(await page.content(), /hunter2/);
   await page.getByRole("button", { name: "Show this Secret" }).click();
-  await page.locator("#value pre", { hasText: "hunter2" }).waitFor();
+  await page.locator("#value pre", { hasText: '2: "hunter2"' }).waitFor();
 
   await list("/app/hot/");
   await open("k");
@@ -56,6 +56,10 @@ async function main() {
   await page.locator(".edge.up").nth(2).waitFor({ state: "attached" });
   assert.match(await page.locator("#treemap button").first().textContent(), /^\/app\/big\/120 kB$/);
   await keysStayText(page);
+  await page.locator("#order").getByRole("button", { name: "bytes" }).click();
+  assert.match(await page.locator("#load td").first().textContent(), /Put \/app\/big\/$/);
+  await page.locator(".round-trip").nth(2).waitFor();
+  assert.equal(await page.locator("#plots figure").count(), 8);
   assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), "the page is too wide");
 
   const name = await page.locator(".node.leader title").textContent();
@@ -66,6 +70,8 @@ async function main() {
   await page.locator("#verdict", { hasText: "2 of 3 voters healthy, none may fail" }).waitFor();
   await page.locator(".edge.down").nth(1).waitFor({ state: "attached" });
   await page.locator(".node.leader.up").waitFor();
+  await page.locator("#members .health", { hasText: "Down" }).waitFor();
+  await page.locator("#events", { hasText: "no process listens there" }).waitFor();
   assert.deepEqual(problems, []);
   await browser.close();
 }

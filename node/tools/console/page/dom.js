@@ -29,6 +29,10 @@ export const table = (head, rows) =>
     html("tr", {}, head.map((cell) => html("th", {}, cell))),
     rows.map((row) => html("tr", {}, row.map((cell) => html("td", {}, cell)))));
 
+// Buttons of which one is pressed.
+export const choices = (names, chosen, choose) =>
+  names.map((name) => html("button", { "aria-pressed": name === chosen, onclick: () => choose(name) }, name));
+
 export async function get(path, parameters = {}, signal = undefined) {
   const query = Object.entries(parameters).map(([name, value]) => `${name}=${encodeURIComponent(value)}`);
   const headers = { authorization: `Bearer ${location.hash.slice(1)}` };
@@ -56,4 +60,7 @@ export function bytes(value) {
   return `${number(value / 1000 ** power)} ${["B", "kB", "MB", "GB", "TB"][power]}`;
 }
 
-export const duration = (seconds) => `${seconds < 0.001 ? (seconds * 1000).toFixed(2) : number(seconds * 1000)} ms`;
+export function duration(seconds) {
+  if (seconds >= 1) return `${number(seconds)} s`;
+  return `${seconds < 0.001 ? (seconds * 1000).toFixed(2) : number(seconds * 1000)} ms`;
+}

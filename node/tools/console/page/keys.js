@@ -1,5 +1,5 @@
 // The key browser: a folder, its live changes, and one key with its history.
-import { byId, bytes, get, html, note, pause, plural, show } from "./dom.js";
+import { byId, bytes, choices, get, html, note, pause, plural, show } from "./dom.js";
 
 const CHANGES_SHOWN = 50;
 
@@ -96,9 +96,9 @@ function render(found) {
     latest.cut && "only the start is shown",
   ].filter(Boolean).join(" · "));
   if (latest.hidden) return draw(facts, html("button", { onclick: () => load({ key, reveal: true }) }, "Show this Secret"));
-  const formats = ["json", "text", "hex"].filter((format) => latest[format] !== null);
+  const formats = ["json", "fields", "text", "hex"].filter((format) => latest[format] !== null);
   const format = formats.includes(selected.format) ? selected.format : formats[0];
-  const choose = (chosen) => () => {
+  const choose = (chosen) => {
     selected.format = chosen;
     render(found);
   };
@@ -107,7 +107,7 @@ function render(found) {
     html("summary", {}, `revision ${older.revision} to ${versions[index].revision}`),
     html("pre", {}, difference(text(older), text(versions[index])))));
   draw(facts,
-    html("div", { class: "buttons" }, formats.map((name) => html("button", { "aria-pressed": name === format, onclick: choose(name) }, name))),
+    html("div", { class: "buttons" }, choices(formats, format, choose)),
     html("pre", {}, text(latest)),
     html("h3", {}, "History"),
     history.length ? history : note("No older revision is stored."));

@@ -12,7 +12,9 @@
 #![forbid(unsafe_code)]
 
 mod cluster;
+mod fields;
 mod guard;
+mod history;
 mod keys;
 mod server;
 mod space;

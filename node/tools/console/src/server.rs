@@ -32,6 +32,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/icon.svg", "image/svg+xml", include_str!("../page/icon.svg")),
     ("/dom.js", SCRIPT, include_str!("../page/dom.js")),
     ("/cluster.js", SCRIPT, include_str!("../page/cluster.js")),
+    ("/plots.js", SCRIPT, include_str!("../page/plots.js")),
     ("/usage.js", SCRIPT, include_str!("../page/usage.js")),
     ("/keys.js", SCRIPT, include_str!("../page/keys.js")),
 ];
@@ -89,6 +90,7 @@ async fn answer(console: &Console, request: &Request<()>) -> Response<Full<Bytes
     let number = |name| String::from_utf8(key(name)).ok()?.parse().ok();
     let result = match uri.path() {
         "/api/cluster" => Ok(console.cluster.lock().to_json()),
+        "/api/plots" => Ok(console.cluster.lock().history.to_json(key("all") == b"true")),
         "/api/usage" => space::usage(session, &console.space).await,
         "/api/keys" => keys::list(session, &key("prefix"), &key("from")).await,
         "/api/key" => keys::history(session, &key("key"), key("reveal") == b"true").await,

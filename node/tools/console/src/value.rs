@@ -7,16 +7,22 @@ use serde_json::{Value, json};
 use usage::text::{escape, escape_except};
 use usage::wire::field;
 
+use crate::fields;
+
 /// The rest of a larger value is not shown.
 const SHOWN_BYTES_MAX: usize = 64 << 10;
+
+/// The same for its tree of fields, which is longer than the value.
+const TREE_BYTES_MAX: usize = 4 * SHOWN_BYTES_MAX;
 
 /// The value of a Secret does not leave the console unless `reveal` is set.
 pub(crate) fn describe(pair: &KeyValue, reveal: bool) -> Value {
     let parsed = serde_json::from_slice::<Value>(&pair.value).ok();
     let object = kubernetes(&pair.value, parsed.as_ref());
     // The key also identifies a Secret that is encrypted at rest.
-    let is_secret =
-        object["kind"] == "Secret" || pair.key.windows(9).any(|part| part == b"/secrets/");
+    let is_secret = object["kind"] == "Secret"
+        || pair.key.starts_with(b"secrets/")
+        || pair.key.windows(9).any(|part| part == b"/secrets/");
     let mut value = json!({
         "revision": pair.mod_revision,
         "version": pair.version,
@@ -27,7 +33,9 @@ pub(crate) fn describe(pair: &KeyValue, reveal: bool) -> Value {
     if !is_secret || reveal {
         let shown = &pair.value[..pair.value.len().min(SHOWN_BYTES_MAX)];
         let text = |bytes| escape_except(bytes, &['\n', '\t', '\\']);
-        value["cut"] = (shown.len() < pair.value.len()).into();
+        let (tree, is_tree_cut) = fields::tree(&pair.value, TREE_BYTES_MAX).unzip();
+        value["cut"] = (shown.len() < pair.value.len() || is_tree_cut == Some(true)).into();
+        value["fields"] = tree.into();
         value["text"] = text(shown).into();
         value["hex"] = hex(shown).into();
         let parsed = parsed.filter(|_| shown.len() == pair.value.len());
@@ -100,6 +108,18 @@ fn hex(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_value_in_a_folder_of_secrets_is_hidden_in_every_form() {
+        for (key, is_hidden) in
+            [("secrets/a", true), ("/b/secrets/a", true), ("nosecrets/a", false)]
+        {
+            let pair =
+                KeyValue { key: key.into(), value: "\n\x07hunter2".into(), ..Default::default() };
+            assert_eq!(describe(&pair, false).to_string().contains("hunter2"), !is_hidden, "{key}");
+            assert_eq!(describe(&pair, true)["fields"], "1: \"hunter2\"\n");
+        }
+    }
 
     #[test]
     fn json_is_indented_and_otherwise_unchanged() {

@@ -1,14 +1,20 @@
-//! `quorate top`: what fills a store, and who loads it.
+//! `quorate top`: how the members do, what fills the store, and who loads it.
 //!
 //! ```text
 //!   Quorate members ─▶ members: the Usage service ─┐
-//!   etcd ────────────▶ scan: ranges ───────────────┼─▶ usage::Report ─▶ text or JSON
-//!   a snapshot file ─▶ scan: records ──────────────┘
+//!   etcd ────────────▶ scan: ranges ───────────────┼─▶ usage::Report ─┬─▶ text or JSON
+//!   a snapshot file ─▶ scan: records ──────────────┘                  │
+//!   all members ─────▶ `explain`, and activity from metrics ─▶ Health ┘
 //! ```
 //!
-//! The console uses the same [`observe`]. The crate changes nothing.
+//! The console uses the same [`observe`] and [`Health`]. The crate changes nothing.
 #![forbid(unsafe_code)]
 
+mod activity;
+mod buckets;
+mod events;
+mod health;
+mod health_text;
 mod live;
 mod members;
 mod scan;
@@ -19,9 +25,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{CommandFactory as _, Parser};
 use connect::{Defaults, Session, Variables};
+use serde_json::Value;
+use usage::Order;
 
+pub use activity::Activity;
+pub use health::{Health, Readings, unix_ms};
 pub use members::{Observed, observe};
 pub use scan::ranges as scan_ranges;
 
@@ -35,7 +46,7 @@ pub const DEFAULTS: Defaults = Defaults {
 /// Must be raised when a key of the JSON is removed or changes its meaning.
 const JSON_VERSION: u32 = 1;
 
-/// Shows what fills a store and who loads it.
+/// Shows how the members do, what fills the store and who loads it.
 ///
 /// On a terminal the command refreshes until you press q. Of etcd or a snapshot file it shows the space,
 /// from one scan. It changes nothing and shows no values.
@@ -57,8 +68,17 @@ struct Flags {
     /// Rows of each table
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = cli::number(1..=1000_usize))]
     rows: usize,
+    /// Sort the load by this; time is the sum of the calls' durations
+    #[arg(long, value_name = "BY", default_value = "requests", value_parser = orders())]
+    sort: Order,
     #[command(flatten)]
     connect: connect::Flags,
+}
+
+fn orders() -> impl TypedValueParser<Value = Order> {
+    PossibleValuesParser::new(Order::ALL.map(Order::name)).try_map(|name| {
+        Order::ALL.into_iter().find(|order| order.name() == name).ok_or("unknown order")
+    })
 }
 
 /// The command line, from which shell completions and manual pages are generated.
@@ -77,7 +97,7 @@ pub fn main(arguments: &[String]) -> Result<()> {
         clear_progress();
         let mut observed = Observed::default();
         observed.report.space = Some(space?);
-        return print(&flags, &observed);
+        return print(&flags, observed, Value::Null);
     }
     let session = Session::new(flags.connect.resolve(&Variables::of_process(), DEFAULTS)?);
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -97,9 +117,9 @@ async fn run(flags: &Flags, session: Session) -> Result<()> {
         let space = scan::ranges(&session, &mut progress).await;
         clear_progress();
         observed.report.space = Some(space?);
-        return print(flags, &observed);
-    }
-    if !is_live {
+    } else if is_live {
+        return live::show(&session, flags, observed).await;
+    } else {
         // With another client that asks, a further scan may always be running.
         let waited = std::time::Instant::now();
         while let Some(percent) = observed.report.scan_percent
@@ -113,16 +133,20 @@ async fn run(flags: &Flags, session: Session) -> Result<()> {
             observed = observe(&session, flags.window).await?;
         }
         clear_progress();
-        return print(flags, &observed);
     }
-    live::show(&session, flags, observed).await
+    let mut health = Health::default();
+    health.refresh(&session).await;
+    print(flags, observed, health.to_json())
 }
 
-fn print(flags: &Flags, observed: &Observed) -> Result<()> {
+fn print(flags: &Flags, mut observed: Observed, health: Value) -> Result<()> {
+    observed.sort(flags.sort);
     if !flags.json {
-        return write(&text::render(observed, flags.rows, false));
+        let health = health_text::render(&health, unix_ms(), flags.rows, false);
+        return write(&(health + &text::render(&observed, flags.rows, false)));
     }
     let mut value = observed.to_json();
+    value["health"] = health;
     value["version"] = JSON_VERSION.into();
     write(&format!("{value:#}\n"))
 }

@@ -1,4 +1,4 @@
-//! The live view: the usage on the alternate screen of a terminal, until the user quits.
+//! The live view: the health and the usage on the alternate screen of a terminal, until the user quits.
 
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
@@ -11,10 +11,13 @@ use crossterm::execute;
 use crossterm::style::Print;
 use crossterm::terminal::{self, Clear, ClearType};
 use futures::StreamExt as _;
+use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
+use usage::Order;
 
+use crate::health::{Health, unix_ms};
 use crate::members::{Observed, observe};
-use crate::{Flags, text};
+use crate::{Flags, health_text, text};
 
 const REFRESH: Duration = Duration::from_secs(2);
 
@@ -67,17 +70,33 @@ pub(crate) async fn show(session: &Session, flags: &Flags, first: Observed) -> R
         observe(session, flags.window).await
     });
     let mut updates = std::pin::pin!(updates);
+    // Separate, since the usage is late or missing during an outage.
+    let healths = futures::stream::unfold(Health::default(), async |mut health| {
+        if !health.report().is_null() {
+            tokio::time::sleep(REFRESH).await;
+        }
+        health.refresh(session).await;
+        Some((health.to_json(), health))
+    });
+    let mut healths = std::pin::pin!(healths);
     let mut latest = Ok(first);
+    let mut health = Value::Null;
+    let mut order = flags.sort;
     loop {
+        if let Ok(observed) = &mut latest {
+            observed.sort(order);
+        }
         let size = terminal::size().ok().filter(|size| size.0 > 0 && size.1 > 0);
         let (width, height) = size.unwrap_or((80, 24));
-        let page = page(&latest, flags.rows, width.into(), height.into());
+        let page = page(&latest, &health, order, flags.rows, width.into(), height.into());
         let clear = Clear(ClearType::FromCursorDown);
         execute!(io::stdout(), MoveTo(0, 0), clear, Print(page))?;
         tokio::select! {
             Some(update) = updates.next() => latest = update,
-            event = events.recv() => if event.is_none_or(|event| quits(&event)) {
-                return Ok(());
+            Some(update) = healths.next() => health = update,
+            event = events.recv() => match event.filter(|event| !quits(event)) {
+                Some(event) => order = chosen_order(&event).unwrap_or(order),
+                None => return Ok(()),
             },
             _ = &mut signalled => return Ok(()),
         }
@@ -91,20 +110,37 @@ fn quits(event: &Event) -> bool {
     })
 }
 
+/// The key of an order is its first letter.
+fn chosen_order(event: &Event) -> Option<Order> {
+    let letter = event.as_key_event()?.code.as_char()?;
+    Order::ALL.into_iter().find(|order| order.name().starts_with(letter))
+}
+
 /// The text for a screen of this size, with as many of the rows as fit.
-fn page(latest: &Result<Observed>, rows: usize, width: usize, height: usize) -> String {
+fn page(
+    latest: &Result<Observed>,
+    health: &Value,
+    order: Order,
+    rows: usize,
+    width: usize,
+    height: usize,
+) -> String {
     let room = height.saturating_sub(1);
-    let mut lines = match latest {
-        Ok(observed) => {
-            let lines = |rows| wrap(&text::render(observed, rows, true), width);
-            let all = (1..=rows.min(room)).map(lines);
-            let fitting = all.take_while(|lines| lines.len() <= room).last();
-            fitting.unwrap_or_else(|| lines(1))
-        }
-        Err(error) => wrap(&format!("{error:#}"), width),
+    let lines = |rows| {
+        let usage = match latest {
+            Ok(observed) => text::render(observed, rows, true),
+            Err(error) => format!("{error:#}"),
+        };
+        wrap(&(health_text::render(health, unix_ms(), rows, true) + &usage), width)
     };
+    let all = (1..=rows.min(room)).map(lines);
+    let fitting = all.take_while(|lines| lines.len() <= room).last();
+    let mut lines = fitting.unwrap_or_else(|| lines(1));
     lines.truncate(room);
-    lines.push("q quits; --once has more tables".to_owned());
+    lines.push(format!(
+        "q quits; r, b, t sort the load (by {}); --once has more tables",
+        order.name()
+    ));
     lines.join("\r\n")
 }
 
@@ -133,12 +169,13 @@ mod tests {
         let error = client::Error::Broken("down".to_owned());
         observed.missing.push(connect::Failure::new("m2", &error));
         let observed = Ok(observed);
+        let page = |height| page(&observed, &Value::Null, Order::Bytes, 20, 80, height);
         for (height, rows) in [(100, 20), (12, 7), (6, 1)] {
-            let page = page(&observed, 20, 80, height);
+            let page = page(height);
             assert_eq!(page.matches("  /").count(), rows, "{page}");
             assert!(page.lines().count() <= height && page.contains("not included: m2"));
         }
-        assert_eq!(page(&observed, 20, 80, 1), "q quits; --once has more tables");
+        assert_eq!(page(1), "q quits; r, b, t sort the load (by bytes); --once has more tables");
         assert_eq!(wrap("abcde\n\nf", 3), ["abc", "de", "", "f"]);
     }
 }

@@ -11,7 +11,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
-use usage::{Report, Request, Watchers};
+use usage::{Order, Report, Request, Watchers};
 
 /// A small database is scanned within this time, and needs no second request.
 const SCAN_WAIT_MS: u32 = 500;
@@ -30,6 +30,13 @@ pub struct Observed {
 }
 
 impl Observed {
+    /// Sorts the load.
+    pub(crate) fn sort(&mut self, order: Order) {
+        if let Some(load) = &mut self.report.load {
+            load.sort(order);
+        }
+    }
+
     /// The JSON of `docs/on-call/top.md`.
     pub fn to_json(&self) -> Value {
         let mut value = json!(self.report);

@@ -33,7 +33,7 @@ pub(crate) fn render(observed: &Observed, rows: usize, is_live: bool) -> String 
             ("KEY", &load.keys),
         ];
         for &(name, rates) in &tables[..if is_live { 1 } else { tables.len() }] {
-            let head = ["REQUESTS/S", "BYTES/S", "MEAN TIME", name];
+            let head = ["REQUESTS/S", "BYTES/S", "MEAN TIME", "TIME/S", name];
             table(head, rates.iter().take(rows).map(of_rate), &mut text);
         }
     }
@@ -80,12 +80,13 @@ fn of_keys(space: &Space, rows: usize, text: &mut String) {
     table(["REVISIONS", "KEY"], revised, text);
 }
 
-fn of_rate(rate: &Rate) -> [String; 4] {
+fn of_rate(rate: &Rate) -> [String; 5] {
     let mean_ms = 1e3 * rate.seconds_per_second / rate.requests_per_second;
     [
         format!("{:.1}", rate.requests_per_second),
         bytes(rate.bytes_per_second as u64),
         format!("{mean_ms:.2} ms"),
+        format!("{:.1} ms", 1e3 * rate.seconds_per_second),
         rate.name.clone(),
     ]
 }

@@ -10,7 +10,9 @@ use client::Connection;
 use serde_json::{Value, json};
 use testkit::{Cluster, Kind, Spec, eventually, quorate, report_skipped_test};
 
+use crate::leases::move_leader;
 use crate::load::{client, runtime};
+use crate::slow_disk::SyncDelay;
 
 const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
 const WITHIN: Duration = Duration::from_secs(30);
@@ -399,7 +401,7 @@ fn the_console_answers_only_its_own_page_and_reads_quorate_and_etcd() {
 
         let secret = &console.get("/api/key?key=/registry/secrets/ns/db")["versions"][0];
         assert_eq!(secret["object"], json!({"kind": "Secret", "name": "db", "namespace": null}));
-        assert!(["text", "hex", "json"].iter().all(|form| secret[form].is_null()));
+        assert!(["text", "hex", "json", "fields"].iter().all(|form| secret[form].is_null()));
         let secret = console.get("/api/key?key=/registry/secrets/ns/db&reveal=true");
         assert!(secret.to_string().contains("hunter2"));
 
@@ -415,11 +417,72 @@ fn the_console_answers_only_its_own_page_and_reads_quorate_and_etcd() {
         assert!(listed < 5, "{changes}");
         assert!(continues || changes["skipped"] == true, "{changes}");
         console.until("/api/usage", |usage| usage["space"]["prefixes"][1]["keys"] == 120);
-        console.until("/api/cluster", |cluster| {
+        console.until("/api/plots", |points| {
             put(&endpoint, b"/other", b"");
-            let last = cluster["points"].as_array().and_then(|points| points.last());
-            let fields = ["requests", "latency", "sync", "database"];
-            last.is_some_and(|last| fields.iter().all(|field| last[field].as_f64() > Some(0.0)))
+            let last = points.as_array().and_then(|points| points.last());
+            let member = last.and_then(|last| last["members"].as_object()?.values().next());
+            let fields = [
+                "requests_per_second",
+                "request_p99_seconds",
+                "sync_p99_seconds",
+                "database_bytes",
+            ];
+            member.is_some_and(|seen| fields.iter().all(|field| seen[field].as_f64() > Some(0.0)))
         });
     }
+}
+
+#[test]
+fn explain_top_and_the_console_show_the_outage_of_a_member_that_has_withdrawn() {
+    let Some(mut cluster) = Cluster::prepare(&Spec::of(Kind::Quorate, 3)) else {
+        return report_skipped_test("usage_outage", MISSING);
+    };
+    let dir = cluster.dir().to_owned();
+    let delay = SyncDelay::of(&mut cluster.members[0], ".wal", &dir);
+    cluster.start_all();
+    move_leader(&cluster, 1);
+    // The sick member is the only endpoint of all three commands.
+    let sick = cluster.members[0].endpoint();
+    let name = &cluster.members[0].name;
+    let console = Console::start(&["--endpoints", &sick]);
+    let healthy = cluster.members[1].endpoint();
+    assert!((0..20).all(|_| put(&healthy, b"/small/k", b"")));
+    assert!(put(&healthy, b"/large/k", &[0; 100_000]));
+    delay.set(Duration::from_secs(3600));
+    assert!(put(&healthy, b"/small/k", b""));
+
+    let has_withdrawn = |health: &Value| {
+        let verdict = health["members"][0]["verdict"].as_str().unwrap_or_default();
+        verdict.starts_with("DiskHangs") && verdict.ends_with("withdrawn")
+    };
+    console.until("/api/cluster", |seen| has_withdrawn(&seen["health"]));
+    console.until("/api/cluster", |seen| {
+        assert!(!put(&sick, b"/small/k", b""));
+        seen["health"]["members"][0]["activity"]["failed_per_second"].as_f64() > Some(0.0)
+    });
+    let report = crate::explain::until_cause(&sick, "DiskHangs");
+    assert_eq!(report["clusters"][0]["failures_tolerated"], 0, "{report}");
+
+    let report = top(&["--endpoints", &sick, "--sort=bytes"]);
+    let health = &report["health"];
+    assert!(has_withdrawn(health), "{health:#}");
+    assert!(
+        health["members"][0]["activity"]["sync_p99_seconds"].as_f64() > Some(2.0),
+        "{health:#}"
+    );
+    assert_eq!(report["load"]["keys"][0]["name"], "/large/k");
+    let text = run(&["top", "--endpoints", &sick, "--rows=20"]).expect("a report");
+    for part in ["reports DiskHangs: ", &format!("ago  {name}: sends its clients"), "round trips: "]
+    {
+        assert!(text.contains(part), "{part} in {text}");
+    }
+
+    delay.set(Duration::ZERO);
+    console.until("/api/cluster", |seen| {
+        let health = &seen["health"];
+        health["events"].to_string().contains("DiskHangs has ended")
+            && health["members"][0]["activity"]["round_trip_seconds"]
+                .as_object()
+                .is_some_and(|peers| peers.len() == 2)
+    });
 }

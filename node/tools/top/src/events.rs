@@ -1,0 +1,159 @@
+//! The events of a cluster: those that its members report, and the changes between two reports of
+//! `explain`, which also cover etcd and members that do not answer.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+/// Older events are dropped.
+const EVENTS_MAX: usize = 300;
+
+/// The same event at several members within this time is listed once.
+const TOGETHER_MS: u64 = 2000;
+
+/// The findings about verdicts, whose begin and end are among the events of the members.
+const VERDICT_CODES: [&str; 3] = ["member_error", "member_warning", "nothing_commits"];
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Events {
+    /// Time, text and member. A member returns its events with every report, and loses them at a restart.
+    all: BTreeSet<(u64, String, String)>,
+    /// The findings of the last report by member and cause, with their messages; `None` before the first.
+    findings: Option<BTreeMap<(String, String), String>>,
+    leader: Option<String>,
+}
+
+impl Events {
+    /// Adds what is new in a report. `names` has the members by their IDs.
+    pub(crate) fn update(
+        &mut self,
+        report: &Value,
+        names: &BTreeMap<String, String>,
+        unix_ms: u64,
+    ) {
+        let name = |id: &Value| names.get(text(id)).map_or(text(id), String::as_str).to_owned();
+        let cluster = &report["clusters"][0];
+        let mut is_reported = false;
+        for member in list(&cluster["members"]) {
+            for event in list(&member["answer"]["events"]) {
+                let time = event["unix_ms"].as_u64().unwrap_or(unix_ms);
+                self.all.insert((time, text(&event["text"]).to_owned(), name(&member["id"])));
+                is_reported = true;
+            }
+        }
+        if cluster["leader"].is_string() {
+            let leader = name(&cluster["leader"]);
+            let old = self.leader.replace(leader.clone());
+            if !is_reported && old.is_some_and(|old| old != leader) {
+                self.all.insert((unix_ms, format!("the leader is {leader}"), String::new()));
+            }
+        }
+
+        let mut findings = BTreeMap::new();
+        for finding in list(&report["findings"]).iter().filter(|finding| is_event(finding)) {
+            let cause = finding["cause"].as_str().unwrap_or(text(&finding["code"]));
+            let key = (name(&finding["member"]), cause.to_owned());
+            findings.entry(key).or_insert(text(&finding["message"]).to_owned());
+        }
+        self.compare(findings, cluster.is_object(), unix_ms);
+        while self.all.len() > EVENTS_MAX {
+            self.all.pop_first();
+        }
+    }
+
+    fn compare(
+        &mut self,
+        mut findings: BTreeMap<(String, String), String>,
+        is_complete: bool,
+        unix_ms: u64,
+    ) {
+        // The findings of the first report have begun at an unknown time.
+        let old = self.findings.take().unwrap_or_else(|| findings.clone());
+        for (key, message) in findings.iter().filter(|(key, _)| !old.contains_key(key)) {
+            self.all.insert((unix_ms, message.clone(), key.0.clone()));
+        }
+        for (key, message) in old {
+            if !is_complete {
+                // Without any answer, nothing is known to have ended.
+                findings.entry(key).or_insert(message);
+            } else if !findings.contains_key(&key) {
+                self.all.insert((unix_ms, format!("{} has ended", key.1), key.0));
+            }
+        }
+        self.findings = Some(findings);
+    }
+
+    /// The newest first.
+    pub(crate) fn to_json(&self) -> Value {
+        let mut groups: Vec<(u64, &str, BTreeSet<&str>)> = Vec::new();
+        for (time, text, member) in &self.all {
+            let recent = groups.iter_mut().rev();
+            let mut recent = recent.take_while(|(first, ..)| time - first <= TOGETHER_MS);
+            match recent.find(|(_, same, members)| same == text && !members.contains(&**member)) {
+                Some((.., members)) => members.extend([&**member]),
+                None => groups.push((*time, text, [&**member].into())),
+            }
+        }
+        let event = |(time, text, mut members): (u64, &str, BTreeSet<&str>)| {
+            members.remove("");
+            json!({ "unix_ms": time, "members": members, "text": text })
+        };
+        groups.into_iter().rev().map(event).collect()
+    }
+}
+
+fn is_event(finding: &Value) -> bool {
+    let is_verdict =
+        VERDICT_CODES.contains(&text(&finding["code"])) && finding["cause"].is_string();
+    finding["severity"] != "note" && !is_verdict
+}
+
+/// The elements of an array; none for another value.
+pub(crate) fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The content of a string; empty for another value.
+pub(crate) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The lines of the events after these reports, which are ten seconds apart; the oldest first.
+    fn lines(reports: &[Value]) -> Vec<String> {
+        let names = [("a", "m1"), ("b", "m2")].map(|(id, name)| (id.to_owned(), name.to_owned()));
+        let mut events = Events::default();
+        for (number, report) in (1..).zip(reports) {
+            events.update(report, &names.clone().into(), 10_000 * number);
+        }
+        let line = |event: &Value| {
+            let members: Vec<&str> = list(&event["members"]).iter().map(text).collect();
+            format!("{} {}: {}", event["unix_ms"], members.join(","), text(&event["text"]))
+        };
+        list(&events.to_json()).iter().rev().map(line).collect()
+    }
+
+    #[test]
+    fn an_event_of_several_members_is_listed_once_and_outlasts_them() {
+        let member = |id, time| json!({"id": id, "answer": {"events": [{"unix_ms": time, "text": "the leader is m2"}]}});
+        let report = json!({"clusters": [{"members": [member("a", 500), member("b", 510)]}]});
+        assert_eq!(lines(&[report.clone(), report, json!({})]), ["500 m1,m2: the leader is m2"]);
+    }
+
+    #[test]
+    fn the_outage_of_a_member_of_etcd_follows_from_the_reports() {
+        let frozen = json!([{"member": "a", "cause": "Frozen", "message": "no answer"}]);
+        let reports = [
+            json!({"clusters": [{"leader": "a"}]}),
+            json!({"clusters": [{"leader": "b"}], "findings": frozen}),
+            json!({"clusters": []}),
+            json!({"clusters": [{"leader": "b"}]}),
+        ];
+        let expected =
+            ["20000 m1: no answer", "20000 : the leader is m2", "40000 m1: Frozen has ended"];
+        assert_eq!(lines(&reports), expected);
+    }
+}
