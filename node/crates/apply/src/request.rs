@@ -145,7 +145,7 @@ impl Applier {
         if let Some(delete) = &request.delete_range {
             self.reject_if_corrupt()?;
             self.permission(caller).delete_range(delete)?;
-            let mut txn = self.mvcc.txn(&mut self.writer);
+            let mut txn = self.mvcc.reading_txn(&mut self.writer);
             let mut moves = Vec::new();
             let results = Results::new(self.config.results_bytes_max);
             let response = kv::delete_range(&mut txn, &mut moves, delete, &results)?;
@@ -191,7 +191,7 @@ impl Applier {
         self.permission(caller).put(put)?;
         let fits = self.fits(quota::put_cost(put));
         kv::check_lease(&self.lessor, put)?;
-        let mut txn = self.mvcc.txn(&mut self.writer);
+        let mut txn = self.mvcc.reading_txn(&mut self.writer);
         let prior = kv::prior(&txn, put)?;
         kv::check_prior(put, prior.as_ref())?;
         let mut moves = Vec::new();
@@ -216,7 +216,7 @@ impl Applier {
         }
         self.permission(caller).txn(request)?;
         let fits = self.fits(cost);
-        let mut txn = self.mvcc.txn(&mut self.writer);
+        let mut txn = self.mvcc.reading_txn(&mut self.writer);
         let results = Results::new(self.config.results_bytes_max);
         let response = txn::txn(&mut txn, &self.lessor, request, is_awaited, results)?;
         txn.end();

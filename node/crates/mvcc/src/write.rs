@@ -2,7 +2,7 @@
 //!
 //! All changes of a transaction have the next revision of the store as main revision, and their
 //! number as sub-revision. A transaction without changes leaves the revision as it is. The state is
-//! locked for the whole transaction, so that no reader sees half of it.
+//! locked from the first change to the end, so that no reader sees half of the transaction.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use api::mvccpb::KeyValue;
 use backend::{Bucket, Writer};
 use bytes::Bytes;
 use failpoint::failpoint;
-use parking_lot::RwLockWriteGuard;
+use parking_lot::{RwLockUpgradableReadGuard, RwLockWriteGuard};
 
 use crate::index::{Index, Prior};
 use crate::indexed::{Restored, compactions};
@@ -35,7 +35,7 @@ pub struct MvccWriter {
 pub struct WriteTxn<'a> {
     mvcc: &'a Mvcc,
     /// Held until the transaction ends.
-    state: Option<RwLockWriteGuard<'a, State>>,
+    state: Option<Locked<'a>>,
     writer: &'a mut Writer,
     /// The revision of the store when the transaction began.
     begin: i64,
@@ -44,6 +44,13 @@ pub struct WriteTxn<'a> {
     written: i64,
     /// Not counted yet.
     operations: Cell<Operations>,
+}
+
+#[derive(Debug)]
+enum Locked<'a> {
+    /// Nothing has changed yet, and others may read.
+    Reads(RwLockUpgradableReadGuard<'a, State>),
+    Changes(RwLockWriteGuard<'a, State>),
 }
 
 /// The result of [`WriteTxn::put`].
@@ -91,17 +98,13 @@ impl MvccWriter {
     /// Begins a transaction. Until it ends, this thread must read only through the transaction: any
     /// other read of the store would deadlock.
     pub fn txn<'a>(&'a mut self, writer: &'a mut Writer) -> WriteTxn<'a> {
-        let state = self.mvcc.state.write();
-        let begin = state.current;
-        WriteTxn {
-            mvcc: &self.mvcc,
-            state: Some(state),
-            writer,
-            begin,
-            changes: Vec::new(),
-            written: 0,
-            operations: Cell::default(),
-        }
+        WriteTxn::new(&self.mvcc, Locked::Changes(self.mvcc.state.write()), writer)
+    }
+
+    /// As [`MvccWriter::txn`], but others can read until the first change, so they do not wait while
+    /// the transaction reads records from the disk. The caller must change nothing else before that.
+    pub fn reading_txn<'a>(&'a mut self, writer: &'a mut Writer) -> WriteTxn<'a> {
+        WriteTxn::new(&self.mvcc, Locked::Reads(self.mvcc.state.upgradable_read()), writer)
     }
 
     /// Replaces the database, after this member has received a snapshot. Readers and watchers are
@@ -113,7 +116,35 @@ impl MvccWriter {
     }
 }
 
-impl WriteTxn<'_> {
+impl<'a> Locked<'a> {
+    fn state(&self) -> &State {
+        match self {
+            Locked::Reads(state) => state,
+            Locked::Changes(state) => state,
+        }
+    }
+
+    fn exclusive(self) -> RwLockWriteGuard<'a, State> {
+        match self {
+            Locked::Reads(state) => RwLockUpgradableReadGuard::upgrade(state),
+            Locked::Changes(state) => state,
+        }
+    }
+}
+
+impl<'a> WriteTxn<'a> {
+    fn new(mvcc: &'a Mvcc, state: Locked<'a>, writer: &'a mut Writer) -> Self {
+        WriteTxn {
+            mvcc,
+            begin: state.state().current,
+            state: Some(state),
+            writer,
+            changes: Vec::new(),
+            written: 0,
+            operations: Cell::default(),
+        }
+    }
+
     /// Puts a key. The caller has checked that the lease exists, and attaches the key to it.
     pub fn put(&mut self, key: Bytes, value: Bytes, lease: i64) -> Result<Put, Error> {
         self.operations.get_mut().puts += 1;
@@ -211,10 +242,11 @@ impl WriteTxn<'_> {
 
     fn finish(&mut self, deleted: Deletions) -> Option<Changes> {
         self.mvcc.operations.count(self.operations.take());
-        let mut state = self.state.take()?;
+        let state = self.state.take()?;
         if self.written == 0 {
             return None;
         }
+        let mut state = state.exclusive();
         let mut changes =
             Changes { revision: self.begin + 1, changes: std::mem::take(&mut self.changes) };
         // A client that reads the new revision and then starts a watch "from now" must not get this
@@ -235,11 +267,15 @@ impl WriteTxn<'_> {
     }
 
     fn state(&self) -> &State {
-        self.state.as_ref().expect(HELD)
+        self.state.as_ref().expect(HELD).state()
     }
 
     fn index(&mut self) -> &mut Index {
-        &mut self.state.as_mut().expect(HELD).index
+        self.state = self.state.take().map(|state| Locked::Changes(state.exclusive()));
+        match &mut self.state {
+            Some(Locked::Changes(state)) => &mut state.index,
+            _ => unreachable!("{HELD}"),
+        }
     }
 
     fn count_range(&self) {
@@ -327,5 +363,24 @@ fn deletion(key: Bytes, mod_revision: i64, replaced: Revision) -> Change {
         tombstone: true,
         encoded: Bytes::new(),
         replaced: Some(replaced),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Fixture;
+
+    #[test]
+    fn others_can_read_until_the_first_change() {
+        let mut store = Fixture::new();
+        store.put("k", "v");
+        let mut txn = store.mvcc_writer.reading_txn(&mut store.writer);
+        assert_eq!(txn.range(&RangeOptions::key(b"k")).unwrap().count, 1);
+        assert!(store.mvcc.state.try_read().is_some());
+        txn.put("k".into(), "w".into(), 0).unwrap();
+        assert!(store.mvcc.state.try_read().is_none());
+        txn.end();
+        assert_eq!(store.mvcc.get(b"k", 0).unwrap().0.unwrap().value, "w");
     }
 }
