@@ -76,6 +76,7 @@ pub(crate) fn start(log: &Log) -> Result<()> {
         .with(Lines { format, queues }.with_filter(level))
         .try_init()
         .context("logging was started twice")?;
+    server::observe_log(output_counters);
     std::panic::set_hook(Box::new(|panic| log_panic(queues, panic)));
     Ok(())
 }
@@ -123,6 +124,11 @@ pub(crate) fn flush() {
         }
         std::thread::sleep(FLUSH_POLL);
     }
+}
+
+fn output_counters() -> Vec<server::LogOutput> {
+    let outputs = QUEUES.get().into_iter().flat_map(|queues| &queues.outputs);
+    outputs.map(|queue| queue.counters()).collect()
 }
 
 /// Outputs that are the same file or pipe share a writer, which keeps their lines apart.

@@ -94,6 +94,12 @@ impl Queue {
         self.finished.load(Ordering::SeqCst)
     }
 
+    /// For the member's warning about an output that blocks.
+    pub(super) fn counters(&self) -> server::LogOutput {
+        let queued_lines = self.pushed.load(Ordering::SeqCst);
+        server::LogOutput { queued_lines, finished_lines: self.finished() }
+    }
+
     /// Whether no line is queued or being written.
     pub(super) fn is_idle(&self) -> bool {
         self.finished() == self.pushed.load(Ordering::SeqCst)

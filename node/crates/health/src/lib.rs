@@ -15,6 +15,7 @@
 mod cause;
 mod monitor;
 mod report;
+pub mod signs;
 mod verdict;
 
 pub use cause::{Cause, Level};

@@ -138,7 +138,8 @@ pub trait Mapping: Send + Sync + Debug {
         self.len() == 0
     }
     /// Borrows bytes `offset..offset + len`. On the real disk this copies nothing and changes no
-    /// reference count. Fails with `InvalidInput` outside the mapping.
+    /// reference count. Fails with `InvalidInput` outside the mapping, and within
+    /// [`without_disk`](crate::without_disk) with `WouldBlock` if they are not in memory.
     fn peek(&self, offset: u64, len: usize) -> io::Result<Cow<'_, [u8]>>;
     /// Returns bytes `offset..offset + len` that keep the mapping alive. Fails with `InvalidInput`
     /// outside the mapping.

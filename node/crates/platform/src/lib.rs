@@ -15,10 +15,11 @@
 //! `MemDisk` and `ManualClock` are in the crate `testplatform`, which no released program contains.
 //!
 //! This crate contains no file formats and no paths, does not log, and is not async: all calls
-//! block. Unsafe code is limited to `mmap.rs`, and to the calls in `file_calls.rs`, `memory.rs` and
-//! `time_zone.rs` that rustix does not have.
+//! block. Unsafe code is limited to `mmap.rs`, and to the calls in `file_calls.rs`, `memory.rs`,
+//! `tcp.rs` and `time_zone.rs` that rustix does not have.
 
 mod clock;
+mod cold;
 mod disk;
 mod file_calls;
 mod memory;
@@ -28,10 +29,12 @@ mod open_files;
 mod real;
 mod rng;
 mod space;
+mod tcp;
 mod time_zone;
 mod turns;
 
 pub use clock::{Clock, RealClock};
+pub use cold::{ColdRead, Evictions, take_disk_waits, without_disk};
 pub use disk::{
     Disk, DiskFile, FileMetadata, MapSlice, Mapping, OpenMode, create_durable_dir, outside_mapping,
     read_all,
@@ -42,5 +45,6 @@ pub use open_files::raise_open_files;
 pub use real::RealDisk;
 pub use rng::{RealRng, Rng, SeededRng};
 pub use space::free_bytes;
+pub use tcp::{TcpCounters, tcp_counters};
 pub use time_zone::local_offset_seconds;
 pub use turns::give_way;

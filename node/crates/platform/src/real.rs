@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
+use crate::cold::{self, WarmPages};
 use crate::disk::{Disk, DiskFile, FileMetadata, MapSlice, Mapping, OpenMode, outside_mapping};
 use crate::file_calls;
 use crate::mmap::{self, MappedRegion};
@@ -179,7 +180,7 @@ impl DiskFile for RealFile {
     fn map(&self, len: u64) -> io::Result<Arc<dyn Mapping>> {
         let region = Arc::new(MappedRegion::new(&self.file, &self.path, len)?);
         let file = Arc::clone(&self.file);
-        Ok(Arc::new(RealMapping { region, file }))
+        Ok(Arc::new(RealMapping { region, file, warm: WarmPages::default() }))
     }
 }
 
@@ -187,6 +188,7 @@ impl DiskFile for RealFile {
 struct RealMapping {
     region: Arc<MappedRegion>,
     file: Arc<File>,
+    warm: WarmPages,
 }
 
 impl RealMapping {
@@ -206,6 +208,7 @@ impl Mapping for RealMapping {
 
     fn peek(&self, offset: u64, len: usize) -> io::Result<Cow<'_, [u8]>> {
         let offset = self.check(offset, len)?;
+        self.warm.admit(&self.region, offset..offset + len)?;
         Ok(Cow::Borrowed(self.region.bytes(offset, len)))
     }
 
@@ -224,6 +227,7 @@ impl Mapping for RealMapping {
 
     fn evict(&self, bytes: Range<u64>) {
         self.region.evict(&self.file, bytes);
+        cold::forget_warm_pages();
     }
 
     fn lock(&self, offset: u64, len: usize) -> io::Result<()> {

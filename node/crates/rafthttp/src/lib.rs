@@ -39,7 +39,8 @@
 //!  stream_writer, stream_reader, pipeline,                 the tasks of one peer
 //!    snapshot_sender, prober
 //!  sender, peers, peer                                     the table of peers, and the state of each
-//!  stream_queue, pipeline_queue, contact, stats            the parts of that state
+//!  stream_queue, pipeline_queue, contact, stats,           the parts of that state
+//!    shared_socket
 //!  caller, peer_client, client, dial                       requests to a peer
 //!  codec, leases, probe, peer_status, url, config, traits  formats, settings, the member's side
 //! ```
@@ -84,6 +85,7 @@ mod resolver;
 mod response;
 mod sender;
 mod server;
+mod shared_socket;
 mod slow_transfer;
 mod snapshot_receiver;
 mod snapshot_sender;
@@ -107,5 +109,5 @@ pub use traits::{
     Answer, BoxFuture, HashKv, LeaseTimeToLive, PeerApi, Raft, Refusal, SnapshotSource,
     SnapshotStore, SnapshotWriter,
 };
-pub use transport::{Handle, PeerView, Transport};
+pub use transport::{Handle, LinkView, PeerView, Transport};
 pub use version::Version;

@@ -20,6 +20,7 @@ use crate::peers::Peers;
 use crate::response::PeerBody;
 use crate::sender::Sender;
 use crate::server::Server;
+use crate::shared_socket::{SharedSocket, WeakSocket};
 
 /// Header lines of a request; more get the status 431. etcd sends about ten, and proxies add theirs.
 const HEADERS_MAX: usize = 1024;
@@ -95,7 +96,12 @@ async fn connection(
     let timeouts = &peer_port.config.timeouts;
     // Closes the connection to a peer that acknowledges nothing.
     set_options(&socket, Some(timeouts.write));
-    let deadline = |socket| DeadlineStream::new(socket, timeouts.write);
+    let mut weak_socket = WeakSocket::default();
+    let deadline = |socket| {
+        let socket = SharedSocket::new(socket);
+        weak_socket = socket.downgrade();
+        DeadlineStream::new(socket, timeouts.write)
+    };
     let time_limit = if port.is_plain() { timeouts.read } else { TLS_OPEN_TIME_MAX };
     let opened = tokio::time::timeout(time_limit, port.open(socket, from, deadline)).await;
     let Ok(Some(opened)) = opened else {
@@ -123,11 +129,13 @@ async fn connection(
         move |request| {
             let peer_port = peer_port.clone();
             let is_stream = is_stream.clone();
+            let weak_socket = weak_socket.clone();
             let sender =
                 Sender::of(&peer_port.config.peer_urls, &peer_port.peers, certificate.as_ref());
             async move {
                 let answer = peer_port.server.answer(sender, request).await;
-                if let PeerBody::Stream(_) = answer.body() {
+                if let PeerBody::Stream(stream) = answer.body() {
+                    stream.set_socket(weak_socket);
                     is_stream.notify_one();
                 }
                 Ok::<_, Infallible>(answer)

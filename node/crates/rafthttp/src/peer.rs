@@ -15,6 +15,7 @@ use crate::config::Config;
 use crate::contact::Contact;
 use crate::pipeline_queue::PipelineQueue;
 use crate::probe::Probe;
+use crate::shared_socket::WeakSocket;
 use crate::stats::Stats;
 use crate::stream_queue::{Pushed, StreamQueue};
 use crate::traits::Raft;
@@ -39,6 +40,8 @@ pub(crate) struct Peer {
     /// each stream.
     pub(crate) redial: [Notify; 2],
     pub(crate) probe: Mutex<Probe>,
+    /// The connection of each outgoing stream, with a number that no other of this peer has.
+    pub(crate) sockets: Mutex<[(u64, WeakSocket); 2]>,
     pub(crate) stats: Stats,
     tasks: Mutex<Vec<AbortHandle>>,
 }
@@ -79,6 +82,7 @@ impl Peer {
             stopped: AtomicBool::new(false),
             redial: [Notify::new(), Notify::new()],
             probe: Mutex::new(Probe::default()),
+            sockets: Mutex::default(),
             stats: Stats::default(),
             tasks: Mutex::new(Vec::new()),
         }

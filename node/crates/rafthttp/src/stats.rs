@@ -96,6 +96,10 @@ impl Stats {
         add(&self.received_bytes, bytes as u64);
     }
 
+    pub(crate) fn received_bytes(&self) -> u64 {
+        self.received_bytes.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn add_sent_failure(&self) -> u64 {
         add(&self.sent_failures, 1)
     }

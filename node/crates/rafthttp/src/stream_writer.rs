@@ -25,6 +25,7 @@ use crate::client::data_frame;
 use crate::codec::{Encoder, StreamKind, link_heartbeat};
 use crate::deadline::next_multiple;
 use crate::peer::Peer;
+use crate::shared_socket::WeakSocket;
 use crate::stream_queue::{Queued, Refill};
 
 /// Bytes that one poll of the body encodes at most; one large message may exceed it. hyper polls
@@ -80,6 +81,13 @@ impl StreamWriterBody {
             interval,
             heartbeat: Box::pin(tokio::time::sleep(interval)),
         }
+    }
+
+    /// Records the socket to which this stream is written, for [`crate::Handle::links`].
+    pub(crate) fn set_socket(&self, socket: WeakSocket) {
+        let kind = self.kind as usize;
+        let number = 2 * self.generation + kind as u64;
+        self.peer.sockets.lock()[kind] = (number, socket);
     }
 
     /// Encodes queued messages, up to [`FRAME_BYTES_MAX`].

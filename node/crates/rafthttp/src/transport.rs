@@ -1,5 +1,6 @@
 //! The transport: builds its parts, and has the functions by which the member uses them.
 
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -283,6 +284,24 @@ impl Handle {
         peers.iter().map(view).collect()
     }
 
+    /// The links to all peers. `inspect` gets the socket of each outgoing stream, and must not block.
+    pub fn links<T>(&self, inspect: fn(BorrowedFd<'_>) -> Option<T>) -> Vec<LinkView<T>> {
+        let peers = self.parts.peers.read().clone();
+        let view = |peer: &Arc<Peer>| {
+            let sockets = peer.sockets.lock().clone();
+            let streams = sockets
+                .iter()
+                .filter_map(|(number, socket)| Some((*number, socket.inspect(inspect)??)));
+            LinkView {
+                id: peer.id,
+                streams: streams.collect(),
+                received_bytes: peer.stats.received_bytes(),
+                probe: peer.probe.lock().clone(),
+            }
+        };
+        peers.iter().filter(|peer| !peer.remote).map(view).collect()
+    }
+
     /// How many more connections the peer port accepts. A listener without TLS reserves one for its
     /// next connection.
     pub fn connections_available(&self) -> usize {
@@ -319,6 +338,17 @@ impl Handle {
         }
         parts.probe_client.close_idle();
     }
+}
+
+/// The network between this member and a peer, see [`Handle::links`].
+#[derive(Clone, Debug)]
+pub struct LinkView<T> {
+    pub id: MemberId,
+    /// For each open connection, a number that no other of this peer has, and what was read from it.
+    pub streams: Vec<(u64, T)>,
+    /// As [`StatsView::received_bytes`].
+    pub received_bytes: u64,
+    pub probe: Probe,
 }
 
 /// The state of a peer at one moment.

@@ -5,6 +5,9 @@
 //! connections are closed, the oldest first, and new ones are accepted only when there is room. The
 //! same happens when connections have used up their memory (the module `footprint`).
 //!
+//! If none is idle, as when a client leaks watches, the newest few take turns: each is closed when it
+//! opens a stream or has had a second. So probes and `quorate explain` still get their answers.
+//!
 //! etcd only lets new connections wait, but then a health check gets none.
 
 use std::collections::BTreeMap;
@@ -14,10 +17,11 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use health::signs::Files;
 use metrics::Text;
 use parking_lot::Mutex;
 use tls::{Aborted, Endpoint, Remote};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::backlog::Backlog;
 use crate::config::Serves;
@@ -38,13 +42,21 @@ const RESERVED_FILES: usize = 150;
 const METRICS_CONNECTIONS_MAX: usize = 16;
 
 /// The pause between two attempts to find room.
-const ROOM_POLL: Duration = Duration::from_millis(50);
+const ROOM_POLL: Duration = Duration::from_millis(25);
 
 /// The interval of [`OpenConnection::calls_ended`].
 const CALLS_POLL: Duration = Duration::from_millis(10);
 
 /// This share of the connections is closed at once, if they are idle.
 const CLOSED_SHARE: usize = 16;
+
+/// This many of the newest connections take turns, and at most a quarter of all. With [`ROOM_POLL`],
+/// it limits the handshakes of clients that connect again at once to some hundred a second.
+const TURNS_MAX: usize = 32;
+
+/// The time for which such a connection stays open without a stream: enough for a handshake, a login
+/// and some calls.
+const TURN_TIME: Duration = Duration::from_secs(1);
 
 /// At most one log line in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -56,6 +68,8 @@ pub(crate) struct Connections {
     open_files: u64,
     largest_headers: AtomicUsize,
     open: Mutex<Open>,
+    /// The text of the warning that the descriptors are used up.
+    shortage: watch::Sender<Option<String>>,
     footprints: Arc<Footprints>,
     limits: Arc<LimitCounts>,
 }
@@ -68,6 +82,7 @@ struct Open {
     logged: Option<Instant>,
     closed_idle: u64,
     evicted: u64,
+    files: Files,
 }
 
 /// The client end of a connection.
@@ -95,6 +110,9 @@ pub(crate) struct Activity {
     streams: Arc<()>,
     close: Notify,
     is_closing: AtomicBool,
+    /// Whether it is closed because its turn has ended.
+    has_had_turn: AtomicBool,
+    opened: Instant,
     /// The unsent messages of all its streams.
     pub backlog: Arc<Backlog>,
     footprint: Arc<Footprint>,
@@ -109,6 +127,8 @@ impl Activity {
             streams: Arc::default(),
             close: Notify::new(),
             is_closing: AtomicBool::new(false),
+            has_had_turn: AtomicBool::new(false),
+            opened: Instant::now(),
             backlog: Arc::default(),
             footprint: Arc::new(Footprint::new(footprints)),
             written: Mutex::default(),
@@ -181,8 +201,13 @@ impl OpenConnection {
         self.activity.close.notified().await;
     }
 
+    /// Whether it must close for the next connection in the listener's queue, which may be long.
+    pub(crate) fn has_had_turn(&self) -> bool {
+        self.activity.has_had_turn.load(Ordering::Relaxed)
+    }
+
     /// Returns when no call waits for its response, and the last large one has had `receipt` to reach
-    /// the client. Only used while the member stops.
+    /// the client. Only used while the connection is closed.
     pub(crate) async fn calls_ended(&self, receipt: Duration) {
         let is_in_transit = || {
             let written = *self.activity.written.lock();
@@ -196,7 +221,9 @@ impl OpenConnection {
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
-        self.all.open.lock().connections.remove(&self.number);
+        let mut open = self.all.open.lock();
+        open.connections.remove(&self.number);
+        self.all.judge_files(&mut open);
     }
 }
 
@@ -212,6 +239,7 @@ impl Connections {
             open_files: open_files.unwrap_or(0),
             largest_headers: AtomicUsize::new(0),
             open: Mutex::default(),
+            shortage: watch::Sender::default(),
             footprints,
             limits,
         }
@@ -229,8 +257,26 @@ impl Connections {
         let number = open.next;
         open.next += 1;
         open.connections.insert(number, activity.clone());
+        self.judge_files(&mut open);
         let memory = activity.footprint.charge(footprint::CONNECTION_BYTES);
         OpenConnection { all: self.clone(), number, activity, _memory: memory }
+    }
+
+    /// Changes of the text of [`health::Cause::FilesUsedUp`].
+    pub(crate) fn shortage(&self) -> watch::Receiver<Option<String>> {
+        self.shortage.subscribe()
+    }
+
+    /// Records that a listener could not accept a connection.
+    pub(crate) fn accept_failed(&self, error: &std::io::Error) {
+        const ENFILE: i32 = 23;
+        const EMFILE: i32 = 24;
+        if matches!(error.raw_os_error(), Some(ENFILE | EMFILE)) {
+            let mut open = self.open.lock();
+            let count = open.connections.len();
+            open.files.accept_failed(count, &error.to_string());
+            self.publish_shortage(&open);
+        }
     }
 
     /// Checks, records and returns the size of a request's headers. As in HTTP/2, each counts 32 bytes more than
@@ -336,20 +382,34 @@ impl Connections {
         );
     }
 
-    /// Without room, asks idle connections to close.
+    fn judge_files(&self, open: &mut Open) {
+        open.files.count(open.connections.len(), self.connections_max, self.open_files);
+        self.publish_shortage(open);
+    }
+
+    fn publish_shortage(&self, open: &Open) {
+        let text = open.files.text();
+        if self.shortage.borrow().as_deref() != text {
+            self.shortage.send_replace(text.map(str::to_owned));
+        }
+    }
+
+    /// Without room, asks idle connections to close, or else those whose turn has ended.
     fn has_room(&self, max: usize) -> bool {
         let mut open = self.open.lock();
         let count = open.connections.len();
         if count < max {
             return true;
         }
-        let closed = open.close_idle(max);
+        let turns = TURNS_MAX.min(max / 4);
+        let closed = open.close_idle(max, turns);
+        open.end_turns(turns);
         if open.may_log() {
             tracing::warn!(
                 connections = count,
                 closing_idle = closed,
                 open_files_max = self.open_files,
-                "clients have used up their file descriptors: idle connections are closed, and new ones wait; raise the limit of open files (RLIMIT_NOFILE, `ulimit -n`, LimitNOFILE=)"
+                "clients have used up their file descriptors: idle connections are closed, and new ones take turns; raise the limit of open files (RLIMIT_NOFILE, `ulimit -n`, LimitNOFILE=)"
             );
         }
         false
@@ -362,7 +422,7 @@ impl Connections {
         }
         let mut open = self.open.lock();
         let count = open.connections.len();
-        let closed = open.close_idle(count);
+        let closed = open.close_idle(count, 0);
         let is_closing = |activity: &Arc<Activity>| activity.is_closing();
         if !open.connections.values().any(is_closing) {
             open.evict_heaviest(Footprint::exceeds_guarantee);
@@ -389,9 +449,11 @@ fn connections_max(open_files: u64) -> usize {
 }
 
 impl Open {
-    /// Asks a share of `count` connections to close, if they are idle. Returns how many it has asked.
-    fn close_idle(&mut self, count: usize) -> u64 {
-        let all = || self.connections.values();
+    /// Asks a share of `count` connections to close, if they are idle and not among the newest `turns`.
+    /// Returns how many it has asked.
+    fn close_idle(&mut self, count: usize, turns: usize) -> u64 {
+        let older = self.connections.len().saturating_sub(turns);
+        let all = || self.connections.values().take(older);
         let already = all().filter(|activity| activity.is_closing()).count();
         let idle = all().filter(|activity| !activity.is_closing() && is_idle(activity));
         let mut closed = 0;
@@ -400,6 +462,21 @@ impl Open {
         }
         self.closed_idle += closed;
         closed
+    }
+
+    /// Asks those of the newest `turns` connections to close that have a stream or have had their time,
+    /// unless an older one is about to make room.
+    fn end_turns(&self, turns: usize) {
+        let newest_first = || self.connections.values().rev();
+        if newest_first().skip(turns).any(|activity| activity.is_closing()) {
+            return;
+        }
+        for activity in newest_first().take(turns) {
+            if Arc::strong_count(&activity.streams) > 1 || activity.opened.elapsed() >= TURN_TIME {
+                activity.has_had_turn.store(true, Ordering::Relaxed);
+                activity.close();
+            }
+        }
     }
 
     fn evict_heaviest(&mut self, qualifies: fn(&Footprint) -> bool) {
@@ -454,5 +531,22 @@ mod tests {
         let call = busy.activity();
         assert!(!is_idle(&busy.activity));
         drop(call);
+    }
+
+    #[test]
+    fn without_an_idle_connection_only_the_newest_take_turns() {
+        let footprints = Arc::new(Footprints::new(usize::MAX, Arc::default()));
+        let connections = Arc::new(Connections::new(Some(32), footprints, Arc::default()));
+        let mut all: Vec<OpenConnection> = (0..15).map(|_| connections.open()).collect();
+        let _streams: Vec<Arc<()>> = all.iter().map(|open| open.activity.stream()).collect();
+        assert!(connections.has_room(16) && connections.shortage().borrow().is_none());
+        all.push(connections.open());
+        assert!(!connections.has_room(16) && connections.shortage().borrow().is_some());
+        // The last one has not had the time for its first call.
+        let closed: Vec<usize> = (0..16).filter(|at| all[*at].activity.is_closing()).collect();
+        assert_eq!(closed, [12, 13, 14]);
+        assert!(all[14].has_had_turn());
+        all.truncate(8);
+        assert!(connections.shortage().borrow().is_none());
     }
 }

@@ -12,6 +12,7 @@ use telemetry::trace::Span;
 use tls::Remote;
 
 use crate::client_usage::{Caller, Chosen, Listed, ThreadUsage};
+use crate::cold_reads::ColdReads;
 use crate::config::Config;
 use crate::relay::Due;
 use crate::shared::Shared;
@@ -24,6 +25,7 @@ pub struct Context {
     pub(crate) shared: Arc<Shared>,
     /// The watch streams of this runtime that must be woken.
     pub(crate) due_streams: Due,
+    pub(crate) cold_reads: ColdReads,
     usage: ThreadUsage,
 }
 
@@ -59,7 +61,15 @@ impl Context {
         shared: Arc<Shared>,
     ) -> Self {
         let usage = ThreadUsage::new(shared.usage.clone());
-        Self { member, raft_client, config, shared, due_streams: Due::default(), usage }
+        Self {
+            member,
+            raft_client,
+            config,
+            shared,
+            due_streams: Due::default(),
+            cold_reads: ColdReads::default(),
+            usage,
+        }
     }
 
     /// A response header at the given revision.

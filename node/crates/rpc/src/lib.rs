@@ -18,6 +18,7 @@
 //! - `backlog`, `footprint`, `connections`, `delivery`, `unread`, `memory`, `intake`, `arrival`: the
 //!   file descriptors, the memory and the time that clients may use.
 //! - `locks`, `relay`: the queues of locks, and the watch streams that must be woken.
+//! - `cold_reads`: the threads for reads that wait for the disk.
 //! - `shared`: the list of all parts above that a member has once.
 //! - `context`, `stream`: what a handler works with: the member, the metadata of its call, and
 //!   streams of messages.
@@ -54,6 +55,7 @@ mod call_metrics;
 mod call_observer;
 mod calls;
 mod client_usage;
+mod cold_reads;
 mod config;
 mod connections;
 mod context;

@@ -8,12 +8,14 @@
 
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
+use health::Cause;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use server::Member;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
 
@@ -35,6 +37,10 @@ const FIRST_READ_BYTES: usize = 64;
 
 /// The time for a connection to end after GOAWAY, when its file descriptor or its memory is needed.
 const GOAWAY: Duration = Duration::from_secs(1);
+
+/// The same for a connection whose turn has ended, once its calls are answered. Its streams would use
+/// all of [`GOAWAY`], while other connections wait.
+const TURN_GOAWAY: Duration = Duration::from_millis(10);
 
 /// An HTTP/1 connection is closed if the headers of its next request take longer, as in etcd. This
 /// includes the pause between requests, so it is well above the intervals of clients that poll.
@@ -76,6 +82,7 @@ pub async fn serve(
     let connections = &context.shared.connections;
     let mut stop = Stop { signal: context.member.lifecycle.stopping(), grace };
     let tasks = tokio_util::task::TaskTracker::new();
+    tokio::spawn(report_shortage(connections.shortage(), Arc::downgrade(&context.member)));
     loop {
         let accepted = tokio::select! {
             accepted = async {
@@ -88,6 +95,7 @@ pub async fn serve(
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "accepting a client connection failed");
+                connections.accept_failed(&error);
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -148,6 +156,17 @@ pub async fn serve(
     tasks.close();
     let _ = tokio::time::timeout(grace, tasks.wait()).await;
     Ok(())
+}
+
+/// Keeps the member's warning about its descriptors current.
+async fn report_shortage(mut shortage: watch::Receiver<Option<String>>, member: Weak<Member>) {
+    while shortage.changed().await.is_ok()
+        && let Some(member) = member.upgrade()
+    {
+        // The text stays borrowed, so that the task of another listener cannot set an older one later.
+        let text = shortage.borrow_and_update();
+        member.health.set_sign(Cause::FilesUsedUp, text.clone());
+    }
 }
 
 /// Returns whether the client uses HTTP/2, and the bytes that were read to find that out. As in etcd, a
@@ -253,7 +272,16 @@ async fn drive<C: Future>(
         }
         () = open.must_close() => {
             shut_down(connection.as_mut());
-            let _ = tokio::time::timeout(GOAWAY, connection).await;
+            let answered = async {
+                // A call may be on its way.
+                tokio::time::sleep(TURN_GOAWAY).await;
+                open.calls_ended(GOAWAY).await;
+                tokio::time::sleep(TURN_GOAWAY).await;
+            };
+            tokio::select! {
+                _ = tokio::time::timeout(GOAWAY, connection) => {}
+                () = Box::pin(answered), if open.has_had_turn() => {}
+            }
             None
         }
         result = connection.as_mut() => Some(result),

@@ -45,10 +45,11 @@ pub mod start;
 mod state;
 mod version_hold;
 
-pub use self::metrics::process::count_dropped_log_lines;
+pub use self::metrics::process::{count_dropped_log_lines, observe_log};
 pub use damage::Damage;
+pub use health::signs::LogOutput;
 pub use loops::raft_client::RaftClient;
 pub use member::{Member, from_mvcc};
-pub use platform::give_way;
+pub use platform::{ColdRead, give_way, without_disk};
 pub use quorum::TEST_DISKS_METADATA;
 pub use rafthttp::logging_slow_transfer;

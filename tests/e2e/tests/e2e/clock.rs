@@ -15,11 +15,11 @@ const DAY_S: i64 = 24 * 3600;
 const WRITES: u64 = 1000;
 
 /// The wall clock of one member, with an offset to that of the machine.
-struct WallClock(File);
+pub(crate) struct WallClock(File);
 
 impl WallClock {
     /// Must be called before the member starts.
-    fn of(member: &mut testkit::Member, shim: &Path, dir: &Path) -> Self {
+    pub(crate) fn of(member: &mut testkit::Member, shim: &Path, dir: &Path) -> Self {
         let path = dir.join(format!("{}.clock", member.name));
         let file = File::create(&path).expect("the file can be created");
         let clock = Self(file);
@@ -29,12 +29,12 @@ impl WallClock {
         clock
     }
 
-    fn set(&self, seconds: i64) {
+    pub(crate) fn set(&self, seconds: i64) {
         self.0.write_all_at(&seconds.to_ne_bytes(), 0).expect("the file is writable");
     }
 }
 
-fn shim(dir: &Path) -> PathBuf {
+pub(crate) fn shim(dir: &Path) -> PathBuf {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/clock.c");
     let shim = dir.join("clock.so");
     let status = Command::new("cc")

@@ -42,6 +42,7 @@ mod recover;
 mod released;
 mod self_repair;
 mod sick_members;
+mod signs;
 mod size;
 mod slow_disk;
 mod spans;

@@ -138,6 +138,10 @@ impl Kernel {
 
     pub(super) fn option(&mut self, call: &Call) -> Outcome {
         let [_, level, name, value, ..] = call.arguments;
+        // The simulated network has no such counters.
+        if (level as i32, name as i32) == (libc::SOL_TCP, libc::TCP_INFO) {
+            return Err(Stop::Fails(libc::ENOPROTOOPT));
+        }
         if (level as i32, name as i32) != (libc::SOL_SOCKET, libc::SO_ERROR) {
             return Err(Stop::Unsupported);
         }

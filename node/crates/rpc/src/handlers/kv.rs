@@ -19,6 +19,7 @@ use tokio::task::spawn_blocking;
 use self::ranged::Ranged;
 use self::slow_read::TimedRange;
 pub(crate) use self::stream::range_stream;
+use crate::cold_reads::without_disk;
 use crate::config::Config;
 use crate::context::Context;
 use crate::limits::{Limit, LimitCounts};
@@ -118,7 +119,7 @@ async fn read_range_from(
     Ok(response)
 }
 
-/// Reads a range whose permission was checked; a large one on another thread.
+/// Reads a range whose permission was checked; a large or cold one on another thread.
 async fn read_permitted(
     context: &Context,
     request: &pb::RangeRequest,
@@ -126,22 +127,24 @@ async fn read_permitted(
 ) -> Result<Result<Ranged, mvcc::Error>, api::Error> {
     let state = context.member.state.get();
     let memory = &context.shared.memory;
-    match short_read(memory, &state.mvcc, request) {
-        Err(mvcc::Error::TooLarge) => {
+    let is_cold = match without_disk(|| short_read(memory, &state.mvcc, request)) {
+        None => true,
+        Some(Err(mvcc::Error::TooLarge)) => {
             mark!("large range moves to another thread");
-            let mvcc = state.mvcc.clone();
-            let request = request.clone();
-            on_another_thread(memory, move |meter| {
-                if may_list {
-                    return Ranged::list(&mvcc, &request, meter);
-                }
-                read_again(&mvcc, meter, |view| mvcc::range_request(view, &request))
-                    .map(Ranged::from)
-            })
-            .await
+            false
         }
-        result => Ok(result.map(Ranged::from)),
-    }
+        Some(result) => return Ok(result.map(Ranged::from)),
+    };
+    let mvcc = state.mvcc.clone();
+    let request = request.clone();
+    let read = move |meter: &ReadMeter| {
+        if may_list {
+            return Ranged::list(&mvcc, &request, meter);
+        }
+        read_again(&mvcc, meter, |view| mvcc::range_request(view, &request)).map(Ranged::from)
+    };
+    // Boxed, so that the tasks of short reads stay small.
+    Box::pin(on_another_thread(context, is_cold, read)).await
 }
 
 fn short_read(
@@ -156,13 +159,16 @@ fn short_read(
     mvcc::range_request(&MeteredView { view: mvcc, meter }, request)
 }
 
-/// Runs a long read. It ends early if the caller is dropped, because the client has cancelled.
+/// Runs a long read, or one that has found a cold page. It ends early if the caller is dropped, because
+/// the client has cancelled.
 ///
 /// While clients hold much memory, reads wait without a result, and then run one at a time.
 async fn on_another_thread<T: Send + 'static>(
-    memory: &Arc<Memory>,
+    context: &Context,
+    is_cold: bool,
     read: impl Fn(&ReadMeter) -> Result<T, mvcc::Error> + Send + Sync + 'static,
 ) -> Result<Result<T, mvcc::Error>, api::Error> {
+    let memory = &context.shared.memory;
     let read = Arc::new(read);
     let caller = Arc::new(());
     let mut has_turn = !memory.has_room(Line::Reads);
@@ -171,8 +177,12 @@ async fn on_another_thread<T: Send + 'static>(
         let meter = ReadMeter::long(memory, Arc::downgrade(&caller), has_turn);
         let read = read.clone();
         // The meter returns too, so that the result counts until the caller encodes it.
-        let done = spawn_blocking(move || (read(&meter), meter)).await;
-        let (result, meter) = done.map_err(|_| api::Error::Stopped)?;
+        let read = move || (read(&meter), meter);
+        let (result, meter) = if is_cold {
+            context.cold_reads.run(read).await?
+        } else {
+            spawn_blocking(read).await.map_err(|_| api::Error::Stopped)?
+        };
         if !meter.lacks_room() {
             return Ok(result);
         }
@@ -180,7 +190,7 @@ async fn on_another_thread<T: Send + 'static>(
     }
 }
 
-/// Runs a read that has ended on the serving thread because its result is large. That attempt was
+/// Runs a read that has ended on the serving thread because it is large or cold. That attempt was
 /// counted in the metrics, so this one is not.
 fn read_again<T>(
     mvcc: &Mvcc,
@@ -278,8 +288,7 @@ pub(crate) async fn txn(
         // An empty transaction needs no user, also while authentication is enabled.
         let has_or_needs_user = identity.revision != 0 || check::operations(&request) > 0;
         let request = Arc::new(request);
-        let result =
-            read_only_txn(&context.shared.memory, mvcc, request.clone(), visited_keys).await?;
+        let result = read_only_txn(&context, mvcc, request.clone(), visited_keys).await?;
         let took = began.elapsed();
         let stats = &member.stats;
         stats.count_request("ReadonlyTxn", result.is_ok(), took);
@@ -328,7 +337,7 @@ fn write_failure(error: api::Error, limits: &LimitCounts) -> Status {
 }
 
 async fn read_only_txn(
-    memory: &Arc<Memory>,
+    context: &Context,
     mvcc: Arc<Mvcc>,
     request: Arc<pb::TxnRequest>,
     visited_keys: usize,
@@ -340,19 +349,23 @@ async fn read_only_txn(
                 apply::read_only_txn(&MeteredView { view, meter }, &request)
             })
         };
-        return on_another_thread(memory, read).await;
+        return Box::pin(on_another_thread(context, false, read)).await;
     }
-    let result = mvcc.read_pinned(|view| {
-        let meter = &ReadMeter::short(memory, READ_INLINE_BYTES_MAX.size());
-        apply::read_only_txn(&MeteredView { view, meter }, &request)
+    let result = without_disk(|| {
+        mvcc.read_pinned(|view| {
+            let meter = &ReadMeter::short(&context.shared.memory, READ_INLINE_BYTES_MAX.size());
+            apply::read_only_txn(&MeteredView { view, meter }, &request)
+        })
     });
-    if !matches!(result, Err(mvcc::Error::TooLarge)) {
-        return Ok(result);
-    }
-    on_another_thread(memory, move |meter| {
+    let is_cold = match result {
+        None => true,
+        Some(Err(mvcc::Error::TooLarge)) => false,
+        Some(result) => return Ok(result),
+    };
+    let read = move |meter: &ReadMeter| {
         read_again(&mvcc, meter, |view| apply::read_only_txn(view, &request))
-    })
-    .await
+    };
+    Box::pin(on_another_thread(context, is_cold, read)).await
 }
 
 /// The error for a transaction that prost does not decode because it is nested too deep.

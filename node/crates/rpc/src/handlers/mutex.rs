@@ -268,7 +268,8 @@ impl Acquisition {
         let identity = current_identity(context, &self.user);
         PermissionCheck::new(&state.auth, &state.lessor, &identity)
             .range(&contender.prefix.count())?;
-        let read = state.mvcc.get(&contender.key, 0);
+        let key = contender.key.clone();
+        let read = context.cold_reads.anywhere(move || state.mvcc.get(&key, 0)).await?;
         let (kv, revision) = read.map_err(|error| server::from_mvcc(&error))?;
         let kv = kv.filter(|kv| kv.create_revision == created);
         if self.share.is_safe(&kv.ok_or_else(|| self.expired())?) {

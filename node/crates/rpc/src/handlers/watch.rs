@@ -16,12 +16,13 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use bytes::Bytes;
 use failpoint::failpoint;
 use marks::mark;
-use mvcc::watch::{WatchStream, fragments};
+use mvcc::watch::{Response, WatchStream, fragments};
 use server::member::access::Credentials;
 use tokio::sync::{Mutex, Notify};
 
 use self::direct::Direct;
 use super::unconfirmed::{AuthVersion, Unconfirmed};
+use crate::cold_reads::without_disk;
 use crate::context::{CallInfo, Context};
 use crate::limits::Limit;
 use crate::status::Status;
@@ -187,7 +188,7 @@ async fn permit_watch(
 
 async fn send_responses(
     direct: &Direct,
-    stream: &WatchStream,
+    stream: &Arc<WatchStream>,
     wake: &Notify,
     capacity: &Notify,
     sender: &Sender<pb::WatchResponse>,
@@ -200,7 +201,7 @@ async fn send_responses(
     // Kept while the hub reads dropped events again, which are then sent without another wait.
     let mut awaited: Option<Room<'_>> = None;
     loop {
-        let Some(response) = stream.next() else {
+        let Some(response) = next_response(context, stream).await? else {
             tokio::select! {
                 () = wake.notified() => {}
                 _ = progress.tick() => stream.progress_tick(),
@@ -212,7 +213,16 @@ async fn send_responses(
         if room.is_none() && direct.send_from_task(stream.mvcc(), &response).await {
             continue;
         }
-        let bytes = response.events_bytes(stream.mvcc().as_ref());
+        // This reads the previous pairs, which the events then keep.
+        let bytes = match without_disk(|| response.events_bytes(stream.mvcc().as_ref())) {
+            Some(bytes) => bytes,
+            None => {
+                let mvcc = stream.mvcc().clone();
+                let response = response.clone();
+                Box::pin(context.cold_reads.run(move || response.events_bytes(mvcc.as_ref())))
+                    .await?
+            }
+        };
         let room = room.filter(|room| room.fits(bytes));
         let Some(room) = room.or_else(|| sender.try_room(bytes)) else {
             mark!("watch stream waits for its client");
@@ -249,6 +259,23 @@ async fn send_responses(
             }
         }
     }
+}
+
+/// [`WatchStream::next`], which reads previous pairs to limit the size of the response.
+async fn next_response(
+    context: &Context,
+    stream: &Arc<WatchStream>,
+) -> Result<Option<Response>, api::Error> {
+    let mut next = None;
+    if without_disk(|| next = stream.next()).is_some() {
+        return Ok(next);
+    }
+    // The cold pairs were not counted, so it may be too large.
+    if let Some(response) = next {
+        stream.put_back(response);
+    }
+    let stream = stream.clone();
+    Box::pin(context.cold_reads.run(move || stream.next())).await
 }
 
 /// The interval with up to a tenth more, so that the streams do not all send at the same time.

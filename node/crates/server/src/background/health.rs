@@ -12,6 +12,7 @@ use health::{Level, Monitor, SAMPLE_INTERVAL, Sample, Verdict};
 use marks::mark;
 use raftpb::MemberId;
 
+use crate::background::signs::Signs;
 use crate::loops::raft_client::RaftClient;
 use crate::member::Member;
 
@@ -20,6 +21,7 @@ const READ_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) async fn run(member: Arc<Member>, raft_client: Arc<RaftClient>) {
     let mut monitor = Monitor::default();
+    let mut signs = Signs::new(&member);
     let mut published = Published::default();
     let mut samples = tokio::time::interval(SAMPLE_INTERVAL);
     samples.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -32,6 +34,7 @@ pub(super) async fn run(member: Arc<Member>, raft_client: Arc<RaftClient>) {
             () = &mut read, if !read.is_terminated() => monitor.read_served(),
             checked = &mut peers, if !peers.is_terminated() => monitor.peers_checked(checked),
             _ = samples.tick() => {
+                signs.tick(&member);
                 monitor.sample(sample(&member));
                 if monitor.wants_peers() && peers.is_terminated() {
                     peers.set(member.peers.check_serving().fuse());

@@ -12,6 +12,7 @@ mod index_cache;
 mod reclaim;
 mod repair;
 mod scrub;
+mod signs;
 mod versions;
 
 use std::sync::Arc;

@@ -3,13 +3,27 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use health::signs::LogOutput;
 use metrics::Text;
 
 static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 
+static LOG_OUTPUTS: OnceLock<fn() -> Vec<LogOutput>> = OnceLock::new();
+
 /// Counts lines that an output of the log has not received.
 pub fn count_dropped_log_lines(lines: u64) {
     DROPPED_LOG_LINES.fetch_add(lines, Ordering::Relaxed);
+}
+
+/// Sets the function that returns the counters of the log's outputs, always in the same order.
+pub fn observe_log(outputs: fn() -> Vec<LogOutput>) {
+    LOG_OUTPUTS.get_or_init(|| outputs);
+}
+
+/// The counters of the log's outputs, and the lines that they have dropped.
+pub(crate) fn log_counters() -> (Vec<LogOutput>, u64) {
+    let outputs = LOG_OUTPUTS.get().map_or_else(Vec::new, |outputs| outputs());
+    (outputs, DROPPED_LOG_LINES.load(Ordering::Relaxed))
 }
 
 /// Writes the metrics of the process.

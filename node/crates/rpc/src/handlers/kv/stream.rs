@@ -88,7 +88,8 @@ async fn send_chunk(
     let Some(room) = sender.room(bytes).await else {
         return Ok(false);
     };
-    let Some(mut chunk) = chunks.next(context, identity)? else {
+    // Boxed, so that the tasks of frequent calls stay small.
+    let Some(mut chunk) = Box::pin(chunks.next(context, identity)).await? else {
         return Ok(false);
     };
     let is_last = chunk.header.is_some();
@@ -117,16 +118,25 @@ impl Chunks {
 
     /// Returns the next chunk, unless users or roles have changed since the permission was checked:
     /// a client can keep a stream open for any time.
-    fn next(
+    async fn next(
         &mut self,
         context: &Context,
         identity: &Identity,
     ) -> Result<Option<pb::RangeResponse>, api::Error> {
         let target_bytes = context.config.max_request_bytes;
         let chunk = match self {
-            Chunks::ByKey(cursor) => cursor
-                .next(context.member.state.get().mvcc.as_ref(), target_bytes)
-                .map_err(|error| server::from_mvcc(&error))?,
+            Chunks::ByKey(cursor) => {
+                let mvcc = context.member.state.get().mvcc.clone();
+                let before = cursor.clone();
+                let read = move || {
+                    let mut cursor = before.clone();
+                    cursor.next(mvcc.as_ref(), target_bytes).map(|chunk| (chunk, cursor))
+                };
+                let read = context.cold_reads.anywhere(read).await?;
+                let (chunk, after) = read.map_err(|error| server::from_mvcc(&error))?;
+                *cursor = after;
+                chunk
+            }
             Chunks::Sorted { end: None, .. } => None,
             Chunks::Sorted { pairs, end, .. } => {
                 let kvs = take_pairs(pairs, target_bytes);

@@ -8,6 +8,7 @@ use failpoint::failpoint;
 use mvcc::Mvcc;
 use mvcc::watch::{PriorRecords, Response, Sink};
 
+use crate::cold_reads::without_disk;
 use crate::context::Context;
 use crate::handlers::unconfirmed::Unconfirmed;
 use crate::stream::Bypass;
@@ -56,7 +57,9 @@ impl Sink for Direct {
         // A larger response may need fragments.
         let bytes_max = bytes_max.min(context.config.message_bytes_max().saturating_sub(1));
         let send = |parts: &[&[u8]]| outlet.try_send(parts);
-        let bytes = response.send_encoded(store, context.header(0), bytes_max, send)?;
+        // Neither the applier nor a serving thread may wait for a previous pair. Nothing is sent then.
+        let bytes =
+            without_disk(|| response.send_encoded(store, context.header(0), bytes_max, send))??;
         let events = &context.member.stats.events;
         events.fetch_add(response.event_count() as u64, Ordering::Relaxed);
         Some(bytes)

@@ -1,0 +1,99 @@
+//! Finds the control groups that limit the CPU time of this process, and reads their counters.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use health::signs::{Cpu, Throttling};
+
+/// Samples between two searches: a process can get a limit, or another group, while it runs. In
+/// between, a member without a limit reads no file.
+const SEARCH_PAUSE: u64 = 3;
+
+pub(super) struct Cgroups {
+    root: PathBuf,
+    samples: u64,
+    /// The files `cpu.stat` of the groups that have a limit.
+    limited: BTreeMap<PathBuf, Cpu>,
+}
+
+impl Cgroups {
+    /// `root` is the root directory.
+    pub(super) fn new(root: &Path) -> Cgroups {
+        Cgroups { root: root.to_owned(), samples: 0, limited: BTreeMap::new() }
+    }
+
+    /// Takes the next sample, and returns the text for the innermost group that is throttled.
+    pub(super) fn sample(&mut self) -> Option<String> {
+        let searches = self.samples.is_multiple_of(SEARCH_PAUSE);
+        self.samples += 1;
+        let mut known = std::mem::take(&mut self.limited);
+        let found = searches.then(|| self.search()).flatten();
+        let mut files = found.unwrap_or_else(|| known.keys().cloned().collect());
+        files.sort_by_key(|file| file.components().count());
+        let mut text = None;
+        for file in files {
+            let counters = Throttling::parse(&fs::read_to_string(&file).unwrap_or_default());
+            if counters.periods > 0 {
+                let mut cpu = known.remove(&file).unwrap_or_default();
+                text = cpu.sample(counters).or(text);
+                self.limited.insert(file, cpu);
+            }
+        }
+        text
+    }
+
+    /// The files of this process's group and of those above it, such as that of a Pod. In a container
+    /// only the last may exist, because its own group is the root of the mounted hierarchy.
+    fn search(&self) -> Option<Vec<PathBuf>> {
+        let groups = fs::read_to_string(self.root.join("proc/self/cgroup")).ok()?;
+        let group = |controller: &str| {
+            groups.lines().find_map(|line| {
+                let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
+                controllers.split(',').any(|name| name == controller).then_some(path)
+            })
+        };
+        let (mount, path) = match group("cpu") {
+            Some(path) => ("sys/fs/cgroup/cpu", path),
+            None => ("sys/fs/cgroup", group("")?),
+        };
+        let file = |group: &Path| self.root.join(mount).join(group).join("cpu.stat");
+        Some(Path::new(path).ancestors().map(file).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_is_found_in_both_versions_in_a_parent_and_in_a_container() {
+        let root = std::env::temp_dir().join(format!("quorate-cgroups-{}", std::process::id()));
+        let write = |path: &str, text: &str| {
+            let path = root.join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        for (groups, limited, is_own) in [
+            ("0::/pod/member\n", "pod/member", true),
+            ("0::/pod/member\n", "pod", true),
+            ("0::/\n", ".", true),
+            ("0::/pod/member\n", "pod/other", false),
+            ("5:cpuset:/other\n4:cpu,cpuacct:/member\n0::/\n", "cpu/member", true),
+            ("4:cpu,cpuacct:/docker/1f\n", "cpu", true),
+        ] {
+            let mut cgroups = Cgroups::new(&root);
+            assert_eq!(cgroups.sample(), None);
+            write("proc/self/cgroup", groups);
+            let text = (1..=6).fold(None, |_, second| {
+                let counters = format!(
+                    "nr_periods {second}0\nnr_throttled {second}0\nthrottled_usec {second}000000\n"
+                );
+                write(&format!("sys/fs/cgroup/{limited}/cpu.stat"), &counters);
+                cgroups.sample()
+            });
+            assert_eq!(text.is_some(), is_own, "{groups:?} with a limit of {limited}");
+            fs::remove_dir_all(&root).unwrap();
+        }
+    }
+}
