@@ -194,7 +194,7 @@ mod tests {
             [lost, duplicated, events, stale_reads]
         };
         assert_eq!(wrong(|_| {}), [0, 0, 0, 0]);
-        assert_eq!(wrong(|record| drop(keys(record).remove("a"))), [1, 0, 0, 0]);
+        assert_eq!(wrong(|record| keys(record).retain(|key, _| key != "a")), [1, 0, 0, 0]);
         assert_eq!(wrong(|record| keys(record).get_mut("a").unwrap().version = 2), [0, 1, 0, 0]);
         assert_eq!(wrong(|record| record.calls[0].error = Some("timeout".into())), [0, 0, 0, 0]);
         assert_eq!(wrong(|record| record.calls[0].error = Some(NOT_EXECUTED.into())), [0, 1, 0, 0]);

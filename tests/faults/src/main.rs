@@ -106,7 +106,9 @@ fn execute(flags: &Flags) -> Result<()> {
     if flags.check {
         return Ok(());
     }
-    let rows = run_all(flags, &chosen);
+    // Read once: after a build has replaced the file, the kernel returns a path that does not exist.
+    let own_path = std::env::current_exe()?;
+    let rows = run_all(flags, &chosen, &own_path);
     print!("{}", table::render(&rows));
     let problems: Vec<String> = rows.iter().flat_map(Row::problems).collect();
     ensure!(
@@ -118,7 +120,7 @@ fn execute(flags: &Flags) -> Result<()> {
     Ok(())
 }
 
-fn run_all(flags: &Flags, chosen: &[&'static Scenario]) -> Vec<Row> {
+fn run_all(flags: &Flags, chosen: &[&'static Scenario], own_path: &Path) -> Vec<Row> {
     let programs = Program::ALL.into_iter().filter(|program| flags.programs.contains(program));
     let runs: Vec<(&Scenario, Program)> = chosen
         .iter()
@@ -132,7 +134,8 @@ fn run_all(flags: &Flags, chosen: &[&'static Scenario]) -> Vec<Row> {
         loop {
             let index = next.fetch_add(1, Ordering::Relaxed);
             let Some(&(scenario, program)) = runs.get(index) else { return rows };
-            let row = Row { scenario, program, figures: run_inside(flags, scenario, program) };
+            let figures = run_inside(flags, scenario, program, own_path);
+            let row = Row { scenario, program, figures };
             let result = if row.problems().is_empty() { "done" } else { "FAILED" };
             eprintln!("{} with {}: {result}", scenario.name, program.name());
             rows.push((index, row));
@@ -147,14 +150,19 @@ fn run_all(flags: &Flags, chosen: &[&'static Scenario]) -> Vec<Row> {
 }
 
 /// Starts one run in new namespaces, and returns its figures.
-fn run_inside(flags: &Flags, scenario: &Scenario, program: Program) -> Result<figures::Figures> {
+fn run_inside(
+    flags: &Flags,
+    scenario: &Scenario,
+    program: Program,
+    own_path: &Path,
+) -> Result<figures::Figures> {
     let dir =
         std::path::absolute(flags.logs.join(format!("{}-{}", scenario.name, program.name())))?;
     replace_directory(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let log = dir.join("run.log");
     let mut child = Command::new("unshare")
         .args(system::NAMESPACES)
-        .arg(std::env::current_exe()?)
+        .arg(own_path)
         .args(["--inside", scenario.name, "--programs", program.name()])
         .arg(format!("--seconds={}", flags.seconds))
         .arg("--logs")
