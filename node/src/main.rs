@@ -12,6 +12,7 @@ mod log;
 mod mirror_member;
 mod ports;
 mod process_limits;
+mod repair_settings;
 mod review;
 mod run;
 mod security;
@@ -62,6 +63,7 @@ fn dispatch(arguments: &[String]) -> ExitCode {
             migrate::main(&arguments[1..], review::command_line, mirror_member::read)
                 .unwrap_or_else(|error| command(Err(error), 2))
         }
+        Some("repair") => command(replace::main(&arguments[1..], repair_settings::read), 2),
         // Like every other error of this command.
         Some("util") => command(offline::main(&arguments[1..]), 1),
         Some(name @ ("grpc-proxy" | "gateway")) => usage(&format!(

@@ -249,6 +249,13 @@ async fn plan(
     config: &mut server::config::Config,
 ) -> Result<Start> {
     let has_log = bootstrap::has_log(disk, config)?;
+    let repairing = config.storage.data_dir.join(replace::RECORD_FILE);
+    if !has_log && disk.exists(&repairing).unwrap_or(false) {
+        bail!(
+            "{} belongs to a repair that has not ended, and this member must not start empty under its old ID; repeat `quorate repair`",
+            repairing.display()
+        );
+    }
     let proxy = config.storage.data_dir.join("proxy");
     if !has_log && disk.exists(&proxy).unwrap_or(false) {
         bail!(

@@ -152,6 +152,23 @@ pub(crate) const CRATES: &[Crate] = &[
         ],
     ),
     normal(
+        "replace",
+        &[
+            "api",
+            "cli",
+            "client",
+            "connect",
+            "local",
+            "membership",
+            "offline",
+            "platform",
+            "quorum",
+            "server",
+            "usage",
+            "wal",
+        ],
+    ),
+    normal(
         "quorate",
         &[
             "bench",
@@ -166,6 +183,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "migration",
             "offline",
             "platform",
+            "replace",
             "rpc",
             "server",
             "telemetry",

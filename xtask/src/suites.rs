@@ -89,7 +89,17 @@ const SUITES: &[Suite] = &[
         tier: Tier::Core,
         budget_s: 100,
         packages: Packages::Modules(&[
-            ("e2e", &["membership::", "start::", "explain::", "recover::", "sick_members::"]),
+            (
+                "e2e",
+                &[
+                    "membership::",
+                    "start::",
+                    "explain::",
+                    "recover::",
+                    "replace::",
+                    "sick_members::",
+                ],
+            ),
             ("robustness", &["walks::"]),
         ]),
         needs: &["etcd"],

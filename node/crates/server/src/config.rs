@@ -329,12 +329,12 @@ impl Storage {
     }
 
     /// `<data-dir>/member`
-    pub(crate) fn member_dir(&self) -> PathBuf {
+    pub fn member_dir(&self) -> PathBuf {
         self.data_dir.join("member")
     }
 
     /// `<data-dir>/member/snap`
-    pub(crate) fn snap_dir(&self) -> PathBuf {
+    pub fn snap_dir(&self) -> PathBuf {
         self.member_dir().join("snap")
     }
 

@@ -27,3 +27,4 @@ pub mod slow_sync;
 mod status;
 
 pub use command::{definition, main};
+pub use os::{die_with_parent, terminate};

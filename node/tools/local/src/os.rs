@@ -15,7 +15,7 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 ///
 /// The calling thread must therefore outlive the process.
 #[expect(unsafe_code, reason = "the signal can only be requested between fork and exec")]
-pub(crate) fn die_with_parent(command: &mut Command) {
+pub fn die_with_parent(command: &mut Command) {
     let parent = getpid();
     let in_child = move || {
         set_parent_process_death_signal(Some(Signal::KILL))?;
@@ -31,7 +31,7 @@ pub(crate) fn die_with_parent(command: &mut Command) {
 }
 
 /// Sends SIGTERM. `child` has not been waited for, so its process ID has not been reused.
-pub(crate) fn terminate(child: &Child) -> io::Result<()> {
+pub fn terminate(child: &Child) -> io::Result<()> {
     Ok(kill_process(Pid::from_child(child), Signal::TERM)?)
 }
 

@@ -96,6 +96,14 @@ pub enum Error {
     Io(PathBuf, std::io::Error),
 }
 
+impl Error {
+    /// Whether a running process has locked the database.
+    #[must_use]
+    pub fn is_locked(&self) -> bool {
+        matches!(self, Error::Held { .. } | Error::Backend(backend::Error::Locked { .. }))
+    }
+}
+
 impl Survey {
     /// Index of the last entry of the log.
     #[must_use]
@@ -143,6 +151,19 @@ impl Survey {
 /// See [`Error`]; for a running member it is [`Error::Held`].
 pub fn survey(disk: &Arc<dyn Disk>, paths: &Paths) -> Result<Survey, Error> {
     read(disk, paths, false)
+}
+
+/// Reads the last applied entry and the members from the database alone, for a member without a log.
+///
+/// # Errors
+/// The database is missing, damaged or [locked](Error::is_locked).
+pub fn database(disk: &Arc<dyn Disk>, paths: &Paths) -> Result<(Applied, Vec<Member>), Error> {
+    let disk = Arc::new(ReadOnly { disk: disk.clone(), caller_has_lock: false });
+    let path = paths.database();
+    let (backend, _, _) = Backend::open(disk, &path, backend::Options::default())?;
+    let stored = Membership::load(&backend.view(), 0, MemberId(0), usize::MAX)
+        .map_err(|error| Error::Membership(path, error))?;
+    Ok((backend.committed(), stored.members().cloned().collect()))
 }
 
 /// [`survey`] for a caller that may hold the lock of the database.

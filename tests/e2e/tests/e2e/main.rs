@@ -40,6 +40,7 @@ mod profiles;
 mod proxies;
 mod recover;
 mod released;
+mod replace;
 mod self_repair;
 mod sick_members;
 mod signs;

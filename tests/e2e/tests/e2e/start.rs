@@ -280,6 +280,18 @@ fn directories(outputs: &mut Outputs) {
     let attempt = attempt.with_members(&[]);
     outputs.insert("the log is missing, the database exists", attempt.run());
 
+    let segment = "member/wal/0000000000000000-0000000000000000.wal";
+    for (case, file) in
+        [("the log is damaged", segment), ("an interrupted repair", "member.repairing")]
+    {
+        let attempt = Attempt::new(dir.path()).with_members(&[]);
+        let file = attempt.data.join(file);
+        std::fs::create_dir_all(file.parent().expect("a directory")).expect("it can be created");
+        // A frame of eight bytes that are no record.
+        std::fs::write(file, [8u64.to_le_bytes(), [0xff; 8]].concat()).expect("it is writable");
+        outputs.insert(case, attempt.run());
+    }
+
     // Other files in the WAL directory.
     let notes = dir.path().join("notes");
     std::fs::create_dir(&notes).expect("the directory can be created");

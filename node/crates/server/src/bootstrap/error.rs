@@ -20,6 +20,8 @@ pub enum Error {
         "{db} exists, but {wal} contains no log: this member's log was lost or moved. A member must not vote without its log. Restore the log directory if you can. {remedy}"
     )]
     LogMissing { db: PathBuf, wal: PathBuf, remedy: String },
+    #[error("{error}. A member must not vote with a damaged log, so do not cut it. {remedy}")]
+    LogDamaged { error: Box<wal::Error>, remedy: String },
     #[error(
         "failed to find database snapshot file (snap: snapshot file doesn't exist): database file ({db} index {applied}) does not match with snapshot (index {snapshot}): the database is too old for the log. Restore the newer database if you can. {remedy}"
     )]
@@ -89,6 +91,15 @@ impl Error {
 /// Returns what to do with a data directory from which this member cannot start. With
 /// `--force-new-cluster` there is no other member from which it could get the data again.
 pub(crate) fn replacement(config: &Config) -> String {
+    with_quorum(config, "remove this member, delete its data directory and add it again")
+}
+
+/// The same for a log that is damaged or lost.
+pub(super) fn log_replacement(config: &Config) -> String {
+    with_quorum(config, "replace this member by running `quorate repair` with its settings")
+}
+
+fn with_quorum(config: &Config, step: &str) -> String {
     let restore = format!(
         "keep it, and create a new cluster from a backup or from its database: `etcdutl snapshot restore {} --skip-hash-check --data-dir NEW_DIRECTORY`",
         config.storage.database_path().display()
@@ -97,7 +108,7 @@ pub(crate) fn replacement(config: &Config) -> String {
         return format!("This may be the last copy of the data: {restore}");
     }
     format!(
-        "If the other members have a quorum, remove this member, delete its data directory and add it again. If this is the last copy of the data, {restore}"
+        "If the other members have a quorum, {step}. If this is the last copy of the data, {restore}"
     )
 }
 

@@ -15,7 +15,7 @@ use wal::{Metadata, Wal};
 use crate::bootstrap::bootstrapped::{Bootstrapped, Source};
 use crate::bootstrap::database::{apply_config, open_backend};
 use crate::bootstrap::dirs::CreatedDirs;
-use crate::bootstrap::error::{Error, replacement};
+use crate::bootstrap::error::{Error, log_replacement};
 use crate::config::Config;
 
 pub(super) fn first_start(
@@ -71,7 +71,7 @@ pub(super) fn check_no_database(disk: &dyn Disk, config: &Config) -> Result<(), 
         return Err(Error::LogMissing {
             db,
             wal: config.storage.wal_dir(),
-            remedy: replacement(config),
+            remedy: log_replacement(config),
         });
     }
     Ok(())

@@ -91,6 +91,15 @@ pub fn bootstrap(
         Error::Wal(wal::Error::Io { operation: what, path, source }) => {
             Error::Io { what, path, error: source }
         }
+        Error::Wal(
+            damage @ (wal::Error::Corrupt { .. }
+            | wal::Error::SegmentNotFound { .. }
+            | wal::Error::SegmentMissing { .. }
+            | wal::Error::SnapshotNotFound { .. }
+            | wal::Error::SnapshotMismatch { .. }
+            | wal::Error::MetadataConflict { .. }
+            | wal::Error::EntryMissing { .. }),
+        ) => Error::LogDamaged { error: Box::new(damage), remedy: error::log_replacement(config) },
         error => error,
     })
 }

@@ -14,7 +14,7 @@ use wal::Wal;
 
 use crate::bootstrap::bootstrapped::{Bootstrapped, Source};
 use crate::bootstrap::database::{apply_config, exists, open_backend};
-use crate::bootstrap::error::{Error, replacement};
+use crate::bootstrap::error::{Error, log_replacement, replacement};
 use crate::bootstrap::first_start::write_bootstrap;
 use crate::bootstrap::install_database::adopt_received_database;
 use crate::bootstrap::{force_new_cluster, index, members};
@@ -84,7 +84,7 @@ pub(super) fn restart(
             last: last_index,
             db: config.storage.database_path(),
             applied,
-            remedy: replacement(config),
+            remedy: log_replacement(config),
         });
     }
     let (indexed, loaded_cache) = index::load(disk, config, &mut writer, &mut committer)?;

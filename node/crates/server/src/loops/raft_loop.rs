@@ -408,7 +408,7 @@ fn stop_reason(stop: &Stop) -> String {
             "{stop}: the member has been permanently removed from the cluster; its data directory can be removed"
         ),
         Stop::LostEntries { .. } => format!(
-            "{stop}. Remove this member from the cluster, delete its data directory and add it again"
+            "{stop}. Replace this member by running `quorate repair --force` with its settings"
         ),
     }
 }

@@ -98,7 +98,7 @@ fn adopt(
         )));
     };
     if membership::is_started(listed) {
-        return Err(bootstrapped(config, listed.id, url, members, own_urls));
+        return Err(bootstrapped(config, listed.id, url));
     }
     check_name(config, listed.id, url, members)?;
     let mut membership = membership.clone();

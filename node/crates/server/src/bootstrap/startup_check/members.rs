@@ -24,19 +24,10 @@ impl From<membership::Error> for Error {
     }
 }
 
-pub(super) fn bootstrapped(
-    config: &config::Cluster,
-    id: MemberId,
-    url: &str,
-    members: &[MemberInfo],
-    own_urls: &[String],
-) -> Error {
-    let others: Vec<MemberInfo> = members.iter().filter(|m| m.id != id).cloned().collect();
+pub(super) fn bootstrapped(config: &config::Cluster, id: MemberId, url: &str) -> Error {
     let name = &config.name;
-    let endpoints = endpoints(&others);
-    let urls = own_urls.join(",");
     Error::Bootstrapped(format!(
-        "member {id} ({name}) has already been bootstrapped: {url} lists it as started, but this data directory is empty. It must not vote twice: restore its directory, or replace it: `etcdctl{endpoints} member remove {id}`, `etcdctl{endpoints} member add {name} --peer-urls={urls}`, then start it with --initial-cluster-state=existing"
+        "member {id} ({name}) has already been bootstrapped: {url} lists it as started, but this data directory is empty. It must not vote twice: restore its directory, or replace it by running `quorate repair` with its settings"
     ))
 }
 

@@ -70,6 +70,16 @@ pub async fn plan_first_start(config: &Config) -> Result<Start, Error> {
     }
 }
 
+/// Requests the members from these peer URLs, and returns each list or error.
+pub async fn members_of_peers(
+    config: &Config,
+    urls: &[String],
+) -> Vec<Result<Vec<membership::Member>, String>> {
+    let urls: Vec<_> = urls.iter().map(|url| (String::new(), url.clone())).collect();
+    let reports = request_members(&peer_client(config), &urls, config.raft.request_timeout()).await;
+    reports.into_iter().map(|report| report.result.map(|(_, members)| members)).collect()
+}
+
 /// Returns the membership in `--initial-cluster`, if the flags are consistent.
 fn seed(
     config: &config::Cluster,

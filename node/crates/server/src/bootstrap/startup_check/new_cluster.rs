@@ -39,7 +39,7 @@ pub(super) fn decide_new(
         if let Some(member) = same_id.or_else(same_url)
             && has_run(member)
         {
-            return Err(bootstrapped(config, member.id, url, members, &own_urls));
+            return Err(bootstrapped(config, member.id, url));
         }
         let name = &config.name;
         let token = &config.initial_cluster_token;

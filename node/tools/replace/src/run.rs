@@ -1,0 +1,340 @@
+//! The loop of a repair: observe, plan, execute one action, print it.
+//!
+//! Standard output has one line for each completed step, and standard error the reasons for waiting.
+
+use std::io::{self, Write as _};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use connect::{Cause, Failure, summarize};
+use membership::MemberId;
+use server::config::{Config, Storage};
+use tokio::runtime::{Builder, Runtime};
+use usage::text::printable;
+
+use crate::cluster::{self, Cluster};
+use crate::directory::{self, Claim};
+use crate::learner::{self, Learner};
+use crate::owner::Owner;
+use crate::plan::{self, Action, Change, Files, Log, Observed, Obstacle, Own};
+use crate::record::Record;
+use crate::settings::Settings;
+
+/// The pause before the next observation, after an obstacle.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The pause between two lines about obstacles.
+const REPORT_PAUSE: Duration = Duration::from_secs(5);
+
+/// How long a repair waits before its first change: for an election, but not for a person.
+const BEGIN_WAIT_MAX: Duration = Duration::from_secs(15);
+
+/// A supervisor starts the damaged member again and again, and each start has the ports for a moment.
+const FAILING_START_MAX: Duration = Duration::from_secs(3);
+
+pub(crate) struct Options {
+    pub(crate) force: bool,
+    pub(crate) wait: Duration,
+    pub(crate) connect: connect::Flags,
+    pub(crate) member_flags: Vec<String>,
+}
+
+struct Repair<'a> {
+    settings: &'a Settings,
+    options: Options,
+    owner: Owner,
+    record: Option<Record>,
+    /// Valid as long as `claim` is held.
+    files: Files,
+    claim: Option<Claim>,
+    learner: Option<Learner>,
+}
+
+/// The result of one turn of the loop.
+enum Turn {
+    Progress,
+    Wait(String),
+    Done,
+}
+
+pub(crate) fn repair(settings: &Settings, options: Options) -> Result<()> {
+    let config = &settings.member;
+    ensure!(
+        !config.cluster.force_new_cluster,
+        "with --force-new-cluster the member would leave its cluster at each start; remove that setting"
+    );
+    config.transport.peer_tls.check().context("TLS for connections to peers")?;
+    let mut repair = Repair {
+        settings,
+        options,
+        owner: Owner::of(&config.storage.member_dir())?,
+        record: Record::read(&config.storage.data_dir)?,
+        files: Files::in_use(),
+        claim: None,
+        learner: None,
+    };
+    let runtime = Builder::new_current_thread().enable_all().build().context("the runtime")?;
+    let result = repair.run(&runtime);
+    // Does not wait for a pending name resolution, which cannot be cancelled.
+    runtime.shutdown_background();
+    result.map_err(|error| {
+        let state = match repair.record {
+            None => "Nothing was changed",
+            Some(_) => "The repair is not finished: repeat this command",
+        };
+        anyhow!("{}. {state}", printable(&format!("{error:#}")))
+    })
+}
+
+impl<'a> Repair<'a> {
+    fn run(&mut self, runtime: &Runtime) -> Result<()> {
+        let began = Instant::now();
+        self.look()?;
+        while self.files.log == Log::InUse && began.elapsed() < FAILING_START_MAX {
+            std::thread::sleep(PAUSE);
+            self.look()?;
+        }
+        if self.record.is_none()
+            && let Err(Obstacle::Refuse(reason)) = plan::check_replaceable(&self.own(), &self.files)
+        {
+            bail!(reason);
+        }
+        let flags = self.options.connect.clone();
+        let cluster = runtime.block_on(Cluster::find(flags, self.settings, &self.known_peers()))?;
+        let mut progressed = Instant::now();
+        let mut reported = progressed;
+        loop {
+            let reason = match runtime.block_on(self.turn(&cluster))? {
+                Turn::Done => return Ok(()),
+                Turn::Progress => {
+                    progressed = Instant::now();
+                    continue;
+                }
+                Turn::Wait(reason) => reason,
+            };
+            let wait = self.options.wait;
+            let wait = if self.record.is_some() { wait } else { wait.min(BEGIN_WAIT_MAX) };
+            ensure!(progressed.elapsed() < wait, "{reason}");
+            if reported.max(progressed).elapsed() >= REPORT_PAUSE {
+                let _ = writeln!(io::stderr(), "waiting    {}", printable(&reason));
+                reported = Instant::now();
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    async fn turn(&mut self, cluster: &Cluster) -> Result<Turn> {
+        self.look()?;
+        let own_urls = &self.config().cluster.advertise_peer_urls;
+        let observed = match cluster.observe(own_urls).await {
+            Ok(observed) => observed,
+            Err(failures) => return without_quorum(&failures),
+        };
+        let action = match plan::plan(&self.own(), self.record.as_ref(), &self.files, &observed) {
+            Ok(action) => action,
+            Err(Obstacle::Wait(reason)) => return Ok(Turn::Wait(reason)),
+            Err(Obstacle::Refuse(reason)) => bail!(reason),
+        };
+        match action {
+            Action::Begin { old, is_voter } => {
+                cluster.check_permission(&observed).await?;
+                self.begin(old, is_voter, &observed)?;
+            }
+            Action::Change(change) => match cluster.change(change, own_urls, &observed).await {
+                Ok(()) => show_change(change, own_urls),
+                Err(failure) if failure.cause.is_final() => bail!(failure),
+                Err(failure) => return Ok(Turn::Wait(failure.to_string())),
+            },
+            Action::Keep => self.keep()?,
+            Action::Create(id) => return self.create(id, &observed).await,
+            Action::Start => self.start()?,
+            Action::Finish { member, is_voter } => {
+                self.finish(member, is_voter)?;
+                return Ok(Turn::Done);
+            }
+        }
+        Ok(Turn::Progress)
+    }
+
+    /// Updates the state of the files, which only a process with the peer ports can change.
+    fn look(&mut self) -> Result<()> {
+        let mut ended = None;
+        if let Some(learner) = &mut self.learner {
+            ended = learner.ended()?;
+            if ended.is_none() {
+                return Ok(());
+            }
+            self.learner = None;
+        }
+        if self.claim.is_some() {
+            return Ok(());
+        }
+        let Some(claim) = Claim::take(&self.settings.peer_addresses)? else {
+            // If the child has ended, a supervisor was faster, and its process serves as well.
+            self.files = Files::in_use();
+            return Ok(());
+        };
+        if let Some(reason) = ended {
+            bail!("{reason}; correct that, or start the member as usual");
+        }
+        // A second command may have continued while it had the ports.
+        self.record = Record::read(&self.storage().data_dir)?;
+        self.files = directory::inspect(self.storage())?;
+        self.claim = (self.files.log != Log::InUse).then_some(claim);
+        Ok(())
+    }
+
+    fn begin(&mut self, old: Option<MemberId>, is_voter: bool, observed: &Observed) -> Result<()> {
+        let others = observed.members.iter().filter(|member| Some(member.id) != old);
+        let now = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
+        // Each attempt needs its own directory for the old files.
+        let earliest =
+            self.record.as_ref().map_or(0, |last| last.began_unix_seconds.saturating_add(1));
+        self.write(Record {
+            cluster: observed.id,
+            old: old.map(|old| old.0),
+            new: None,
+            is_voter,
+            peers: others.flat_map(|member| member.peer_urls.clone()).collect(),
+            began_unix_seconds: now.max(earliest),
+        })?;
+        let reason = match &self.files.log {
+            Log::Unusable(reason) => reason,
+            _ => "--force is set",
+        };
+        let name = &self.config().cluster.name;
+        show("replacing", &format!("{name} of cluster {:x}: {reason}", observed.id));
+        Ok(())
+    }
+
+    fn keep(&mut self) -> Result<()> {
+        let storage = self.storage();
+        let kept = directory::kept_dir(storage, self.record());
+        self.owner.run(|| directory::keep(storage, &kept))?;
+        self.files = directory::inspect(storage)?;
+        ensure!(self.files.is_empty, "another process writes to {}", storage.data_dir.display());
+        show("kept", &format!("the old files in {}", kept.display()));
+        Ok(())
+    }
+
+    async fn create(&mut self, id: MemberId, observed: &Observed) -> Result<Turn> {
+        let config = self.config();
+        let start = match cluster::plan_join(config, id, observed).await {
+            Ok(start) => start,
+            Err(error) => return Ok(Turn::Wait(format!("{error:#}"))),
+        };
+        self.write(Record { new: Some(id.0), ..self.record().clone() })?;
+        self.owner.run(|| directory::create(config, start))?;
+        self.files = directory::inspect(&config.storage)?;
+        if let Log::Unusable(reason) = &self.files.log {
+            bail!("the new log cannot be read: {reason}; check the disk (`dmesg`)");
+        }
+        show("created", &format!("the log of learner {id}"));
+        Ok(Turn::Progress)
+    }
+
+    fn start(&mut self) -> Result<()> {
+        let data_dir = &self.storage().data_dir;
+        self.claim = None;
+        self.files = Files::in_use();
+        self.learner = Some(Learner::start(&self.options.member_flags, data_dir, self.owner)?);
+        let log = learner::log_path(data_dir);
+        let _ =
+            writeln!(io::stderr(), "running    the learner; its output is in {}", log.display());
+        Ok(())
+    }
+
+    fn finish(&mut self, member: MemberId, is_voter: bool) -> Result<()> {
+        let is_stopped = self.learner.take().is_some() || self.files.log != Log::InUse;
+        let data_dir = &self.storage().data_dir;
+        self.owner.run(|| {
+            let _ = std::fs::remove_file(learner::log_path(data_dir));
+            Record::remove(data_dir)
+        })?;
+        let name = &self.config().cluster.name;
+        let role = if is_voter { "a voter" } else { "a learner, as before," };
+        show("repaired", &format!("{name} is {role} with the ID {member}"));
+        if self.owner.is_guessed_root {
+            let dir = data_dir.display();
+            show("next", &format!("if the member does not run as root: chown -R USER: {dir}"));
+        }
+        if is_stopped {
+            show("next", "start the member with its unchanged settings");
+        }
+        let kept = directory::kept_dir(self.storage(), self.record());
+        if kept.exists() {
+            show("next", &format!("when the cluster works, delete {}", kept.display()));
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, record: Record) -> Result<()> {
+        let data_dir = &self.storage().data_dir;
+        self.owner.run(|| record.write(data_dir))?;
+        self.record = Some(record);
+        Ok(())
+    }
+
+    /// The peer URLs of other members. The first member of kubeadm has only itself in its flags.
+    fn known_peers(&self) -> Vec<String> {
+        let cluster = &self.config().cluster;
+        let given = cluster.initial_cluster.iter().map(|(_, url)| url);
+        let stored = self.files.members.iter().flat_map(|member| &member.peer_urls);
+        let recorded = self.record.iter().flat_map(|record| &record.peers);
+        let mut peers: Vec<String> = given.chain(stored).chain(recorded).cloned().collect();
+        peers.retain(|url| !cluster.advertise_peer_urls.contains(url));
+        peers.sort();
+        peers.dedup();
+        peers
+    }
+
+    fn own(&self) -> Own<'a> {
+        let cluster = &self.config().cluster;
+        Own {
+            name: &cluster.name,
+            peer_urls: &cluster.advertise_peer_urls,
+            max_learners: cluster.max_learners,
+            force: self.options.force,
+            is_child: self.learner.is_some(),
+        }
+    }
+
+    fn record(&self) -> &Record {
+        self.record.as_ref().expect("only the beginning is planned without a record")
+    }
+
+    fn config(&self) -> &'a Config {
+        &self.settings.member
+    }
+
+    fn storage(&self) -> &'a Storage {
+        &self.config().storage
+    }
+}
+
+/// No endpoint has returned the members. Waiting does not help against wrong credentials.
+fn without_quorum(failures: &[Failure]) -> Result<Turn> {
+    let text = summarize(failures).join("; ");
+    let is_denied = |cause: Cause| cause.is_final() || cause == Cause::UserRequired;
+    if failures.iter().any(|failure| is_denied(failure.cause))
+        || failures.iter().all(|failure| failure.cause.is_tls())
+    {
+        bail!(text);
+    }
+    Ok(Turn::Wait(format!(
+        "there is no healthy majority, or it cannot be reached ({text}); bring the other voters back, or see `quorate util recover` if their data is lost"
+    )))
+}
+
+fn show_change(change: Change, own_urls: &[String]) {
+    match change {
+        Change::Remove(id) => show("removed", &format!("member {id}")),
+        Change::AddLearner => show("added", &format!("a learner at {}", own_urls.join(","))),
+        Change::Promote(id) => show("promoted", &format!("learner {id}")),
+    }
+}
+
+/// A closed output must not interrupt the repair.
+fn show(word: &str, text: &str) {
+    let _ = writeln!(io::stdout(), "{word:<11}{}", printable(text));
+}
