@@ -51,6 +51,9 @@ const SLOW_SCORE: u32 = 8;
 /// What any other sample subtracts, so that single slow syncs never add up.
 const PROMPT_CREDIT: u32 = 3;
 
+/// A log that trails, and has stored nothing for this many samples, is not slow: it hangs.
+const SLOW_WRITE_MAX: u32 = 10;
+
 /// A member that withdraws within this many samples after its return is unstable.
 const RELAPSE_WINDOW: u32 = 60;
 
@@ -111,11 +114,17 @@ pub struct Monitor {
     is_stalled: bool,
     /// The last check since the reads became slow.
     peers: Option<Peers>,
+    /// Whether the running check began under another leader.
+    is_check_outdated: bool,
+    /// Whether the last check was ignored, because it alone would have ended a withdrawal.
+    has_doubted_check: bool,
     since_new_leader: u32,
     /// Samples in which entries have waited without a commit.
     commit_waited: u32,
     slow_score: u32,
     is_disk_slow: bool,
+    /// Samples for which the last late write of the log still shows that the disk works.
+    late_write_left: u32,
     service: Service,
     /// Samples since the last return; `None` if there was none.
     since_return: Option<u32>,
@@ -132,6 +141,12 @@ impl Monitor {
         let is_same_leader = sample.leader_changes == last.leader_changes;
         self.since_new_leader =
             if is_same_leader { self.since_new_leader.saturating_add(1) } else { 0 };
+        if (!is_same_leader || sample.has_leader != last.has_leader) && !self.service.is_withdrawn()
+        {
+            // That the peers have served under the previous leader says nothing about an election.
+            self.peers = None;
+            self.is_check_outdated = true;
+        }
         self.since_read = self.since_read.saturating_add(1);
         self.since_return = self.since_return.map(|samples| samples.saturating_add(1));
         self.read_waited = self.read_waited.map(|samples| samples.saturating_add(1));
@@ -147,6 +162,9 @@ impl Monitor {
         // A quorum had stored these entries a whole sample ago. This compares the disk with those of
         // the peers, also of etcd members, and never finds a majority slow.
         let trails = sample.persisted < last.committed && !sample.is_installing;
+        let is_late_write = trails && self.slow_score > 0 && sample.persisted > last.persisted;
+        self.late_write_left =
+            if is_late_write { SLOW_WRITE_MAX } else { self.late_write_left.saturating_sub(1) };
         self.slow_score = if trails {
             SLOW_SCORE.min(self.slow_score + 1)
         } else {
@@ -176,14 +194,30 @@ impl Monitor {
         self.decide();
     }
 
-    /// Whether the caller should check the peers, unless a check is running.
-    pub fn wants_peers(&self) -> bool {
+    /// Returns whether the caller must check the peers now, and abandon a check that is running.
+    pub fn begins_check(&mut self, is_running: bool) -> bool {
+        let begins = self.wants_peers() && (!is_running || self.is_check_outdated);
+        self.is_check_outdated &= !begins;
+        begins
+    }
+
+    fn wants_peers(&self) -> bool {
         self.is_stalled || self.read_waited >= Some(READ_SLOW) || self.service.is_withdrawn()
     }
 
     /// A check of the peers has ended.
     pub fn peers_checked(&mut self, peers: Peers) {
-        self.peers = Some(peers);
+        if self.is_check_outdated {
+            return;
+        }
+        let previous = self.peers.replace(peers);
+        // A peer that is late once must not bring clients back to a member that still stalls.
+        let returns_stalled =
+            self.is_stalled && self.service.is_withdrawn() && !self.advice().is_withdrawn();
+        self.has_doubted_check = returns_stalled && !self.has_doubted_check;
+        if self.has_doubted_check {
+            self.peers = previous;
+        }
         self.decide();
     }
 
@@ -201,7 +235,7 @@ impl Monitor {
     /// What is wrong with the progress of this member.
     pub fn findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
-        if self.is_disk_slow {
+        if self.is_disk_slow && self.late_write_left > 0 {
             let text = format!(
                 "the log of this member stores entries more than {SAMPLE_INTERVAL:?} after a quorum has stored them"
             );

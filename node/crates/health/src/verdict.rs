@@ -56,8 +56,9 @@ impl Verdict {
     /// Combines the findings of all sources.
     pub fn new(mut findings: Vec<Finding>, service: Service) -> Verdict {
         findings.sort_by_key(|finding| finding.cause);
-        if findings.iter().any(|finding| finding.cause == Cause::DiskHangs) {
-            findings.retain(|finding| finding.cause != Cause::DiskSlow);
+        // Each long write of a slow disk looks like a hang, and the cause must not change with each.
+        if findings.iter().any(|finding| finding.cause == Cause::DiskSlow) {
+            findings.retain(|finding| finding.cause != Cause::DiskHangs);
         }
         Verdict { findings, service }
     }
@@ -111,11 +112,11 @@ mod tests {
     }
 
     #[test]
-    fn a_cause_comes_before_its_effect_and_a_disk_that_hangs_is_not_also_slow() {
+    fn a_cause_comes_before_its_effect_and_a_slow_disk_does_not_also_hang() {
         let findings = [Cause::FallsBehind, Cause::DiskSlow, Cause::DiskHangs];
         let findings = findings.map(|cause| Finding::new(cause, "seen"));
         let verdict = Verdict::new(findings.to_vec(), Service::Withdrawn);
         let causes: Vec<Cause> = verdict.findings().iter().map(|finding| finding.cause).collect();
-        assert_eq!(causes, [Cause::DiskHangs, Cause::FallsBehind]);
+        assert_eq!(causes, [Cause::DiskSlow, Cause::FallsBehind]);
     }
 }

@@ -43,7 +43,7 @@ impl Member {
             {
                 self.monitor.read_served();
             }
-            if self.monitor.wants_peers() {
+            if self.monitor.begins_check(false) {
                 self.monitor.peers_checked(self.peers);
             }
         }
@@ -177,6 +177,47 @@ fn a_disk_is_slow_if_it_keeps_trailing_a_quorum() {
     assert!(member.monitor.is_slower_than_peers(true));
     member.write(3, 0);
     assert_eq!(member.verdict(), (Service::Serving, vec![]));
+}
+
+#[test]
+fn a_disk_that_stores_nothing_is_not_called_slow() {
+    let mut member = Member::healthy();
+    member.write(5, 0);
+    for _ in 0..20 {
+        member.write(1, member.sample.last_index + 10 - member.sample.persisted);
+        assert_eq!(member.verdict(), (Service::Serving, vec![]));
+    }
+    assert!(member.monitor.is_slower_than_peers(true));
+    member.write(1, 11);
+    assert_eq!(member.verdict(), (Service::Serving, vec![Cause::DiskSlow]));
+}
+
+#[test]
+fn a_check_from_before_an_election_is_no_reason_to_withdraw() {
+    let mut member = Member { serves_reads: false, ..Member::healthy() };
+    while member.monitor.peers.is_none() {
+        member.run(1);
+    }
+    assert!(member.monitor.begins_check(false));
+    member.sample.has_leader = false;
+    for _ in 0..READ_STALLED {
+        member.monitor.sample(member.sample);
+    }
+    member.monitor.peers_checked(BOTH_SERVE);
+    assert_eq!(member.verdict(), (Service::Serving, vec![]));
+    assert!(member.monitor.begins_check(true) && !member.monitor.begins_check(true));
+}
+
+#[test]
+fn a_stalled_member_returns_only_if_the_others_are_no_better_twice() {
+    let mut member = Member::stalled(true, BOTH_SERVE);
+    for peers in [NONE_BETTER, BOTH_SERVE, NONE_BETTER] {
+        member.peers = peers;
+        member.run(1);
+        assert_eq!(member.monitor.service(), Service::Withdrawn);
+    }
+    member.run(1);
+    assert_eq!(member.verdict(), (Service::Serving, vec![Cause::Overloaded]));
 }
 
 #[test]

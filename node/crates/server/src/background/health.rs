@@ -36,7 +36,7 @@ pub(super) async fn run(member: Arc<Member>, raft_client: Arc<RaftClient>) {
             _ = samples.tick() => {
                 signs.tick(&member);
                 monitor.sample(sample(&member));
-                if monitor.wants_peers() && peers.is_terminated() {
+                if monitor.begins_check(!peers.is_terminated()) {
                     peers.set(member.peers.check_serving().fuse());
                 }
             }
