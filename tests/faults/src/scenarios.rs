@@ -114,7 +114,7 @@ scenarios! {
     "disk-hang-majority", Fault::DiskHangs, Followers, NoWorse, HANGS, "the file systems of both followers are frozen";
     "disk-hang-all", Fault::DiskHangs, All, NoWorse, HANGS, "all file systems are frozen";
     "disk-slow-leader", SLOW, Leader, Unnoticed, &["DiskSlow"], "the leader's syncs take 0.7 s";
-    "disk-slow-all", SLOW, All, NoWorse, &["DiskSlow", "Overloaded"], "the syncs of all members take 0.7 s";
+    "disk-slow-all", SLOW, All, NoWorse, &[], "the syncs of all members take 0.7 s";
     "disk-slower-leader", SLOWER, Leader, Unnoticed, SLOW_OR_HANGS, "the leader's syncs take 3 s";
     "disk-slower-follower", SLOWER, Follower, Unnoticed, SLOW_OR_HANGS, "a follower's syncs take 3 s";
     "disk-slower-all", SLOWER, All, NoWorse, SLOW_OR_HANGS, "the syncs of all members take 3 s";

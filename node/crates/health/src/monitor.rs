@@ -83,7 +83,7 @@ pub struct Sample {
 }
 
 /// The result of asking each other voter for a linearizable read. Those that are not counted are
-/// known to be no better: they refuse connections, or they answer but serve no read.
+/// known to be no better: they refuse connections, or they answer but serve no read or have a slow disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Peers {
     /// All voters, including this member.
@@ -310,7 +310,10 @@ impl Monitor {
             let waits = was_withdrawn && self.wait_left > 0 && peers.serving > 0;
             return if waits { Service::Withdrawn } else { Service::Serving };
         }
-        if self.is_leader_new() && !was_withdrawn {
+        // A peer that is silent may be the leader. Then this member is not the sick one, and an election
+        // will follow.
+        let suspects_leader = self.last.has_leader && peers.serving < quorum::need(peers.voters);
+        if (self.is_leader_new() || suspects_leader) && !was_withdrawn {
             Service::Serving
         } else if peers.serving > 0 {
             Service::Withdrawn

@@ -170,6 +170,16 @@ impl MemberApi {
         }
     }
 
+    /// `GET /downgrade/enabled?serving`
+    pub(crate) async fn check_serving(&self, method: &Method) -> Answer {
+        if self.api.is_fit_for_clients() {
+            return self.downgrade_enabled(method).await;
+        }
+        let text = "this member is out of service, or its disk is slow";
+        let refusal = Refusal::text(StatusCode::SERVICE_UNAVAILABLE, text);
+        with_cluster_id(self.cluster_id, refused(&refusal))
+    }
+
     /// `GET /downgrade/enabled`
     pub(crate) async fn downgrade_enabled(&self, method: &Method) -> Answer {
         if let Err(refused) = allow(method, Method::GET) {

@@ -286,6 +286,12 @@ impl PeerClient {
         Err(last)
     }
 
+    /// Succeeds if a member serves a linearizable read, and is fit for more clients. Every version of
+    /// etcd and Quorate makes that read for this path; etcd ignores the query.
+    pub async fn check_serving(&self, url: &str) -> Result<(), Error> {
+        self.get(url, "/downgrade/enabled?serving").await.map(drop)
+    }
+
     /// `POST /leases` at the leader: renews a lease; returns its time to live in seconds.
     /// [`Error::Status`]: 404 if there is no such lease, 408 if the leader has not applied its log
     /// yet.

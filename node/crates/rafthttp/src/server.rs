@@ -74,6 +74,9 @@ impl Server {
             "/quorate/disks" => api.test_disks(request.method()).await,
             "/members/hashkv" => api.hash_kv(request).await,
             "/leases" | "/leases/internal" => api.leases(request).await,
+            "/downgrade/enabled" if request.uri().query() == Some("serving") => {
+                api.check_serving(request.method()).await
+            }
             "/downgrade/enabled" => api.downgrade_enabled(request.method()).await,
             "/version" => api.version(request.method()),
             other => {

@@ -87,6 +87,9 @@ pub trait PeerApi: Send + Sync + 'static {
     /// `GET /members/hashkv`: the hash of all keys at `revision`.
     fn hash_kv(&self, revision: i64) -> BoxFuture<'static, Answer<HashKv>>;
 
+    /// Whether the clients of a sick peer would do better here.
+    fn is_fit_for_clients(&self) -> bool;
+
     /// `GET /downgrade/enabled`, after a linearizable read.
     fn downgrade_enabled(&self) -> BoxFuture<'static, Answer<bool>>;
 

@@ -176,6 +176,22 @@ fn while_all_disks_hang_no_member_withdraws_and_reads_and_leases_go_on() {
     }
 }
 
+/// The reads of the third member stall, while the others commit and serve theirs.
+#[test]
+fn a_member_does_not_send_its_clients_to_peers_whose_disks_are_slow_too() {
+    let Some((cluster, delays)) = start(&Spec::of(Kind::Quorate, 3)) else {
+        return report_skipped_test("all_slow", MISSING);
+    };
+    for (delay, ms) in delays.iter().zip([1500, 1500, 6000]) {
+        delay.set(Duration::from_millis(ms));
+    }
+    let load = Load::start(&cluster.endpoints()[..1], "load", 1);
+    wait_for_finding(&cluster.members[2], "Overloaded");
+    assert!(!has_ever_withdrawn(&cluster.members[2]));
+    delays.iter().for_each(|delay| delay.set(Duration::ZERO));
+    load.finish();
+}
+
 #[test]
 fn without_auto_withdraw_a_sick_member_has_a_verdict_and_keeps_its_clients() {
     let spec = Spec::of(Kind::Quorate, 3).flag("--auto-withdraw=false");

@@ -83,6 +83,7 @@ fn a_stalled_member_withdraws_only_if_the_others_may_do_better() {
         (true, BOTH_SERVE, Withdrawn, FallsBehind),
         (false, peers(3, 1, 1), Withdrawn, CutOff),
         (false, BOTH_SILENT, Isolated, CutOff),
+        (true, peers(3, 1, 1), Serving, FallsBehind),
         (true, NONE_BETTER, Serving, Overloaded),
         (true, peers(3, 1, 0), Serving, FallsBehind),
         (false, NONE_BETTER, Serving, NoQuorum),

@@ -159,6 +159,10 @@ impl PeerApi for Record {
         })
     }
 
+    fn is_fit_for_clients(&self) -> bool {
+        true
+    }
+
     fn downgrade_enabled(&self) -> BoxFuture<'static, Answer<bool>> {
         Box::pin(async { Ok(true) })
     }

@@ -3,14 +3,19 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use health::{Cause, Finding};
+use health::{Cause, Finding, PEER_CHECK_TIME_MAX};
 use parking_lot::Mutex;
 use quorum::LOG_STALL_MIN;
+
+/// For how long a slow write counts after it has returned.
+const SLOW_WRITE_MEMORY: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(crate) struct WalActivity {
     /// The start of the current batch of writes.
     began: Mutex<Option<Instant>>,
+    /// The end of the last batch that was slow.
+    slow_write_ended: Mutex<Option<Instant>>,
     /// Why the next segment could not be created in advance.
     preallocation_error: Mutex<Option<String>>,
     /// A test waits in the queue. One is enough, and more would pile up before a disk that hangs.
@@ -37,6 +42,12 @@ impl WalActivity {
         self.began.lock().map(|began| began.elapsed())
     }
 
+    /// Whether the current batch, or a recent one, has taken longer than a peer waits for a read.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.running_for() >= Some(PEER_CHECK_TIME_MAX)
+            || self.slow_write_ended.lock().is_some_and(|ended| ended.elapsed() < SLOW_WRITE_MEMORY)
+    }
+
     /// Returns whether the caller must queue a test; false if one already waits.
     pub(crate) fn request_test(&self) -> bool {
         !self.is_test_queued.swap(true, Ordering::AcqRel)
@@ -50,7 +61,11 @@ impl WalActivity {
     /// Called by the WAL writer with a time before it uses the disk, and with `None` before it
     /// waits for jobs.
     pub(super) fn set_began(&self, began: Option<Instant>) {
-        *self.began.lock() = began;
+        let mut running = self.began.lock();
+        if running.is_some_and(|began| began.elapsed() >= PEER_CHECK_TIME_MAX) {
+            *self.slow_write_ended.lock() = Some(Instant::now());
+        }
+        *running = began;
     }
 
     /// Records the result of creating the next segment.

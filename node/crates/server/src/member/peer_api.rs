@@ -166,15 +166,17 @@ impl PeerApi for MemberApi {
         })
     }
 
+    fn is_fit_for_clients(&self) -> bool {
+        // If all disks are slow, those that happen to sync in step serve prompt reads.
+        self.get().is_ok_and(|(member, _)| {
+            !member.health.service().is_withdrawn() && !member.wal_metrics.activity.is_slow()
+        })
+    }
+
     fn downgrade_enabled(&self) -> BoxFuture<'static, Answer<bool>> {
         let found = self.get();
         Box::pin(async move {
             let (member, raft_client) = found?;
-            if member.health.service().is_withdrawn() {
-                // Peers conclude from this request that their clients can use this member.
-                let status = http::StatusCode::INTERNAL_SERVER_ERROR;
-                return Err(Refusal::text(status, "failed linearized read: out of service"));
-            }
             raft_client.linearizable_read().await.map_err(|error| {
                 Refusal::text(
                     http::StatusCode::INTERNAL_SERVER_ERROR,

@@ -36,11 +36,10 @@ impl Peers {
         for (url, deadline) in with_deadlines(&self.urls(id), now, now + PEER_CHECK_TIME_MAX) {
             let peer_client = self.peer_client(deadline);
             let urls = [url];
-            // Every version of etcd and Quorate makes a linearizable read for the first request, and
-            // answers the second without one.
-            let answers = join(peer_client.downgrade_enabled(&urls), peer_client.version(&urls));
+            // A member answers the second request without a read.
+            let answers = join(peer_client.check_serving(&urls[0]), peer_client.version(&urls));
             best = best.max(match answers.await {
-                (Ok(_), _) => return Answer::Serving,
+                (Ok(()), _) => return Answer::Serving,
                 (Err(_), Err(error)) if error.is_silence() => Answer::Silent,
                 (Err(_), _) => Answer::NoBetter,
             });
