@@ -237,14 +237,11 @@ errors! {
 impl Error {
     /// Returns the error for a text from a server, or `Other` if the table does not have it.
     pub fn from_text(text: &str) -> Error {
-        if text.starts_with(QUORATE_PREFIX) {
-            return Error::Refused(Cow::Owned(text.to_owned()));
+        match Error::ALL.iter().find(|error| error.text() == text) {
+            Some(error) => error.clone(),
+            None if text.starts_with(QUORATE_PREFIX) => Error::Refused(Cow::Owned(text.to_owned())),
+            None => Error::Other(Cow::Owned(text.to_owned())),
         }
-        Error::ALL
-            .iter()
-            .find(|error| error.text() == text)
-            .cloned()
-            .unwrap_or_else(|| Error::Other(Cow::Owned(text.to_owned())))
     }
 
     /// Adds a reason to the error, or replaces an earlier one.
