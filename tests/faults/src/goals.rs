@@ -33,7 +33,8 @@ pub(crate) fn misses(scenario: &Scenario, figures: &Figures) -> Vec<String> {
 
     let must_stay = scenario.goal == Goal::NoWorse || scenario.sick == Sick::Nobody;
     let must_serve = |member: usize| must_stay || !scenario.sick.members().contains(&member);
-    let (lost, all) = figures.sessions_lost(must_serve);
+    let (lost, all) =
+        figures.sessions_lost(|member| scenario.goal == Goal::Unnoticed || must_serve(member));
     expect(lost == 0, format!("{lost} of {all} sessions ended at members that must keep them"));
     for (member, ends) in figures.stream_ends.iter().enumerate() {
         let may_end = *ends == 0 || !must_serve(member);

@@ -24,6 +24,7 @@ const FLAGS: &[(&str, &[&str])] = &[
     ("index-cache-min-bytes", &["0", "0", "98304"]),
     ("max-request-bytes", &["26000", "100000"]),
     ("watch-progress-notify-interval", &["1s", "5s"]),
+    ("scrub-interval", &["20s"]),
     ("corrupt-check-time", &["0s", "20s"]),
     ("compact-hash-check-time", &["2s", "10s"]),
     ("initial-election-tick-advance", &["true", "false"]),

@@ -156,7 +156,8 @@ impl Monitor {
         }
 
         let entries_wait = last.last_index > last.committed && sample.committed == last.committed;
-        let waits = entries_wait && sample.has_leader && is_same_leader;
+        // Only a member that serves reads has the commit index of the cluster.
+        let waits = entries_wait && sample.has_leader && is_same_leader && !self.is_stalled;
         self.commit_waited = if waits { self.commit_waited.saturating_add(1) } else { 0 };
 
         // A quorum had stored these entries a whole sample ago. This compares the disk with those of
@@ -250,8 +251,7 @@ impl Monitor {
             );
             findings.push(Finding::new(Cause::Unstable, text));
         }
-        // Only a member that serves reads has the commit index of the cluster.
-        if self.commit_waited >= COMMIT_STALLED && !self.is_stalled {
+        if self.commit_waited >= COMMIT_STALLED {
             let text = format!(
                 "no write has committed for {} s, although there is a leader and entries wait",
                 seconds(self.commit_waited)

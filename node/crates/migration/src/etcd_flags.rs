@@ -15,6 +15,7 @@ pub type Settings = BTreeMap<String, Option<String>>;
 pub const QUORATE_FLAGS: &[&str] = &[
     "auto-defrag",
     "auto-repair",
+    "auto-withdraw",
     "hold-cluster-version",
     "index-cache-min-bytes",
     "quorate-membership-rule",

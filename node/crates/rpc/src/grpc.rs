@@ -142,7 +142,7 @@ pub(crate) async fn answer(
             if let Some(call) = &mut call {
                 call.end(result.as_ref().err().map_or(Code::OK, |status| status.code));
             }
-            send_away(context, &to, result.as_ref().err());
+            send_away(context, &to, &head, result.as_ref().err());
             to.headers(&response::trailers(&result), true);
         }
         Err(status) => {
@@ -151,7 +151,7 @@ pub(crate) async fn answer(
                 observer.end(status.code, None);
             }
             let only = response::trailers_only(http::StatusCode::OK, &status, subtype);
-            send_away(context, &to, Some(&status));
+            send_away(context, &to, &head, Some(&status));
             to.headers(&only, true);
         }
     }
@@ -159,11 +159,12 @@ pub(crate) async fn answer(
 
 /// Sends GOAWAY if the member stops or has withdrawn. A handler can notice the stop before its
 /// connection does, and a client whose call ends without GOAWAY repeats it on the same connection.
-fn send_away(context: &Context, to: &Outbound, error: Option<&Status>) {
-    let is_rejected = error.is_some_and(withdrawal::is_rejection);
-    if context.member.lifecycle.is_stopping()
-        || is_rejected && to.connection_age() >= withdrawal::CONNECTION_AGE_MAX
-    {
+fn send_away(context: &Context, to: &Outbound, head: &Head, error: Option<&Status>) {
+    let ends_connection = |status| {
+        let name = head.path.method().map_or("", |method| method.name);
+        withdrawal::ends_connection(context, name, status, to.connection_age())
+    };
+    if context.member.lifecycle.is_stopping() || error.is_some_and(ends_connection) {
         to.shut_down_connection();
     }
 }

@@ -21,7 +21,7 @@ const RENEWAL_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// A connection of this age gets GOAWAY with its next rejection. Behind a load balancer, such as a
 /// Service, only a new connection reaches another member; the age limits the handshakes of other clients.
-pub(crate) const CONNECTION_AGE_MAX: Duration = Duration::from_secs(3);
+const CONNECTION_AGE_MAX: Duration = Duration::from_secs(3);
 
 /// What a call does while its member has withdrawn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,9 +86,18 @@ pub(crate) async fn renewal_is_late(context: &Context) -> Status {
     status
 }
 
-/// Whether this is the error of a call that was sent to another member.
-pub(crate) fn is_rejection(status: &Status) -> bool {
-    [api::Error::Withdrawn, api::Error::NotExecuted]
-        .iter()
-        .any(|error| error.text() == status.message)
+/// Whether GOAWAY precedes this error of a call, on a connection of this age.
+pub(crate) fn ends_connection(
+    context: &Context,
+    method: &str,
+    status: &Status,
+    age: Duration,
+) -> bool {
+    // The Go client reopens this stream after a fixed time at the next endpoint in turn, which under
+    // a regular load can be this one every time. A new connection makes it start at a random one.
+    if method == "LeaseKeepAlive" && status.code == api::Code::Unavailable {
+        return context.member.health.service().is_withdrawn();
+    }
+    let rejections = [api::Error::Withdrawn, api::Error::NotExecuted];
+    age >= CONNECTION_AGE_MAX && rejections.iter().any(|error| error.text() == status.message)
 }

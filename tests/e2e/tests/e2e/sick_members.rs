@@ -231,6 +231,23 @@ fn a_leader_that_alone_is_slow_hands_over_once() {
 }
 
 #[test]
+fn a_leader_whose_disk_hangs_still_renews_leases_after_it_has_handed_over() {
+    let Some((cluster, delays)) = start(&Spec::of(Kind::Quorate, 3)) else {
+        return report_skipped_test("hung_leader", MISSING);
+    };
+    let sick = &cluster.members[0];
+    let lease = grant(sick, 300);
+    delays[0].set(HANGS);
+    let load = Load::start(&cluster.endpoints()[1..], "load", 1);
+    wait_for_metric(sick, "quorate_withdrawn", 1.0);
+    wait_for_metric(sick, "etcd_server_is_leader", 0.0);
+    let renewed = || renew(sick, lease).map_err(|error| error.to_string());
+    assert_eq!(eventually("a renewal", TIMEOUT, renewed), 300);
+    delays[0].set(Duration::ZERO);
+    load.finish();
+}
+
+#[test]
 fn a_renewal_that_waits_for_a_frozen_leader_follows_the_new_one() {
     let Some((cluster, _)) = start(&Spec::of(Kind::Quorate, 3)) else {
         return report_skipped_test("frozen_leader", MISSING);

@@ -170,7 +170,10 @@ async fn renew(
         let leader = member.wait_leader(deadline).await;
         leader.map_err(|_| admission::no_leader(context))?;
     }
-    member.catch_up(raft_client).await?;
+    // One that has withdrawn cannot catch up. Like every follower that lags, it uses the users that it has.
+    if !member.health.service().is_withdrawn() {
+        member.catch_up(raft_client).await?;
+    }
     // As in etcd, the header is taken before the renewal.
     let header = context.header(member.state.get().mvcc.revision());
     let permits = |check: &PermissionCheck<'_>| check.renew_lease(id);
