@@ -8,7 +8,7 @@ pub enum Level {
     /// The member may still serve, but the quorum must not depend on it: `/health` fails, and
     /// `Status` has an error.
     Degraded,
-    /// The member cannot serve writes: `/readyz` and gRPC's health service fail as well.
+    /// The member cannot serve writes: `/readyz` fails as well.
     Unavailable,
 }
 

@@ -152,6 +152,9 @@ pub(crate) async fn answer(
             }
             let only = response::trailers_only(http::StatusCode::OK, &status, subtype);
             send_away(context, &to, &head, Some(&status));
+            if method.is_some_and(|method| withdrawal::refuses_stream(method.name, &status)) {
+                return to.refuse();
+            }
             to.headers(&only, true);
         }
     }

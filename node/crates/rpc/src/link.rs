@@ -307,6 +307,13 @@ impl Outbound {
         }
     }
 
+    /// Ends the stream with REFUSED_STREAM. Only for the connection's task.
+    pub(crate) fn refuse(&self) {
+        if let Some(mut state) = self.link.lock() {
+            state.protocol.reset(self.stream, http2::Code::REFUSED_STREAM);
+        }
+    }
+
     /// Sends GOAWAY on the connection of this stream. Only for the connection's task.
     pub(crate) fn shut_down_connection(&self) {
         self.link.shut_down();

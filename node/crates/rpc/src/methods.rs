@@ -30,7 +30,7 @@ use crate::rules::Needs::{self, CheckedByHandler, Nothing, Root, User};
 use crate::rules::Rules;
 use crate::spans;
 use crate::status::Status;
-use crate::withdrawal::WhileWithdrawn::{Explained, NotExecuted, Served};
+use crate::withdrawal::WhileWithdrawn::{Explained, NotExecuted, NotExecutedByFollower, Served};
 
 /// A membership change checks the permission again when it has found the leader. Without a quorum
 /// it can therefore still be refused at once, with the reason.
@@ -168,16 +168,16 @@ methods! {
                 unary_with_options(pb::MemberAddRequest) => cluster::add,
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
                 check_encoded: cluster::check_encoded_urls,
-                while_withdrawn: |_| Served;
+                while_withdrawn: |_| NotExecutedByFollower;
             "MemberRemove" at "/v3/cluster/member/remove":
                 unary_with_options(pb::MemberRemoveRequest) => cluster::remove,
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
-                while_withdrawn: |_| Served;
+                while_withdrawn: |_| NotExecutedByFollower;
             "MemberUpdate" at "/v3/cluster/member/update":
                 unary_with_options(pb::MemberUpdateRequest) => cluster::update,
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
                 check_encoded: cluster::check_encoded_urls,
-                while_withdrawn: |_| Served;
+                while_withdrawn: |_| NotExecutedByFollower;
             "MemberList" [diagnosis] at "/v3/cluster/member/list":
                 unary_with_digest(pb::MemberListRequest) => cluster::list,
                 needs: |list| User(if list.linearizable { Current } else { Own }),
@@ -185,7 +185,7 @@ methods! {
             "MemberPromote" at "/v3/cluster/member/promote":
                 unary_with_options(pb::MemberPromoteRequest) => cluster::promote,
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
-                while_withdrawn: |_| Served;
+                while_withdrawn: |_| NotExecutedByFollower;
         }
         "etcdserverpb.Maintenance" {
             "Alarm" at "/v3/maintenance/alarm": unary(pb::AlarmRequest) => maintenance::alarm,

@@ -2,7 +2,7 @@
 //!
 //! - A new call is rejected before its handler runs, with an error after which etcd's Go client repeats
 //!   it at its next endpoint. Only here may a write get that error: it has certainly not been executed.
-//! - Open watches end with `Unavailable`, and clients resume them elsewhere.
+//! - Open watches, and calls that wait for a lock, end with `Unavailable`, and clients resume them elsewhere.
 //! - Lease renewals go on while they work.
 
 use std::time::Duration;
@@ -28,6 +28,9 @@ const CONNECTION_AGE_MAX: Duration = Duration::from_secs(3);
 pub(crate) enum WhileWithdrawn {
     /// It is served, because it needs no progress of this member, or concerns this very member.
     Served,
+    /// A membership change. A follower needs a read for it, so it is not executed there. A leader checks
+    /// it, and a member without one refuses it with the reason.
+    NotExecutedByFollower,
     /// It is rejected with a text that explains it; clients repeat such a call after any `Unavailable`.
     Explained,
     /// It is rejected with the text after which the Go client repeats even a write.
@@ -43,8 +46,13 @@ pub(crate) async fn admit(
     let health = &context.member.health;
     // A call with `hasleader` still gets `no leader`, unless it is certain to do better elsewhere
     // and would not be repeated after that error.
+    let progress = &context.member.progress;
     let error = match rule {
         WhileWithdrawn::Served => return admitted,
+        WhileWithdrawn::NotExecutedByFollower if progress.leader() == 0 || progress.is_leader() => {
+            return admitted;
+        }
+        WhileWithdrawn::NotExecutedByFollower => api::Error::NotExecuted,
         WhileWithdrawn::NotExecuted if health.service() == Service::Withdrawn => {
             api::Error::NotExecuted
         }
@@ -98,6 +106,18 @@ pub(crate) fn ends_connection(
     if method == "LeaseKeepAlive" && status.code == api::Code::Unavailable {
         return context.member.health.service().is_withdrawn();
     }
+    age >= CONNECTION_AGE_MAX && is_rejection(status)
+}
+
+/// Whether a call that has sent nothing ends with REFUSED_STREAM instead of this error.
+///
+/// gRPC libraries then repeat it at once at the next endpoint. The Go client would first log in again,
+/// so that with two endpoints each login goes to the other member, and each stream to this one.
+pub(crate) fn refuses_stream(method: &str, status: &Status) -> bool {
+    matches!(method, "Watch" | "LeaseKeepAlive") && is_rejection(status)
+}
+
+fn is_rejection(status: &Status) -> bool {
     let rejections = [api::Error::Withdrawn, api::Error::NotExecuted];
-    age >= CONNECTION_AGE_MAX && rejections.iter().any(|error| error.text() == status.message)
+    rejections.iter().any(|error| error.text() == status.message)
 }

@@ -8,9 +8,11 @@ use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::watch_client::WatchClient;
 use api::health::health_check_response::ServingStatus;
 use api::health::{HealthCheckRequest, HealthCheckResponse};
+use api::v3lockpb::LockRequest;
+use api::v3lockpb::lock_client::LockClient;
 use futures::StreamExt as _;
 use pb::watch_request::RequestUnion;
-use testkit::{Cluster, Kind, Member, Spec, eventually, metric, report_skipped_test};
+use testkit::{Cluster, Etcdctl, Kind, Member, Spec, eventually, metric, report_skipped_test};
 use tonic::{Code, Streaming};
 
 use crate::api::wire::http1;
@@ -149,6 +151,65 @@ fn a_member_whose_disk_hangs_sends_its_clients_away_and_returns() {
     assert_eq!(grpc_health(sick), ServingStatus::Serving);
 }
 
+/// etcdctl logs in at a healthy member, so the sick one does not know its token.
+#[test]
+fn a_go_client_with_a_login_and_two_endpoints_is_not_kept_by_the_sick_one() {
+    let Some((cluster, delays)) = start(&Spec::of(Kind::Quorate, 3).flag("--bcrypt-cost=4")) else {
+        return report_skipped_test("withdrawal_with_auth", MISSING);
+    };
+    let leader = cluster.members[0].etcdctl();
+    let lease = format!("{:x}", grant(&cluster.members[0], 300));
+    leader.ok(&["user", "add", "root:secret"]);
+    leader.ok(&["auth", "enable"]);
+    delays[2].set(HANGS);
+    let leader = leader.flag("user", "root:secret");
+    leader.ok(&["put", "k", "v"]);
+    wait_for_metric(&cluster.members[2], "quorate_withdrawn", 1.0);
+
+    let etcdctl = Etcdctl::new(&cluster.endpoints()[1..]).expect("it was found");
+    let etcdctl = etcdctl.flag("user", "root:secret");
+    let member = &cluster.members[1];
+    let id = crate::membership::id_of(&leader, &member.peer_url);
+    for _ in 0..4 {
+        assert_eq!(etcdctl.ok(&["get", "k", "--consistency=s"]), "k\nv\n");
+        assert!(etcdctl.ok(&["lease", "keep-alive", "--once", &lease]).contains("TTL(300)"));
+        let updated = etcdctl.run(&["member", "update", &id, "--peer-urls", &member.peer_url]);
+        let error = String::from_utf8_lossy(&updated.stderr);
+        assert!(!error.contains("deadline exceeded"), "{error}");
+    }
+    delays[2].set(Duration::ZERO);
+}
+
+#[test]
+fn a_call_that_waits_for_a_lock_ends_when_its_member_withdraws() {
+    let Some((cluster, delays)) = start(&Spec::of(Kind::Quorate, 3)) else {
+        return report_skipped_test("withdrawal_with_lock", MISSING);
+    };
+    let lock = |member: &Member| {
+        let request = LockRequest { name: "lock".into(), lease: grant(member, 300) };
+        let mut locks = LockClient::new(channel(&member.endpoint()));
+        runtime().spawn(async move { locks.lock(request).await })
+    };
+    let leader = &cluster.members[0];
+    let wait_for_keys = |wanted: usize| {
+        eventually("the keys of the lock", TIMEOUT, || {
+            let keys = leader.etcdctl().ok(&["get", "--prefix", "--keys-only", "lock/"]);
+            if keys.matches("lock/").count() == wanted { Ok(()) } else { Err(keys) }
+        });
+    };
+    runtime().block_on(lock(leader)).expect("no panic").expect("the lock is free");
+    let waiter = lock(&cluster.members[1]);
+    wait_for_keys(2);
+    assert_eq!(count(&cluster.members[1], "absent", false).expect("it has caught up"), 0);
+    delays[1].set(HANGS);
+    put(leader, "k").expect("the others are a quorum");
+    let ended = runtime().block_on(async { tokio::time::timeout(TIMEOUT, waiter).await });
+    let error = ended.expect("the call ends").expect("no panic").expect_err("the lock is held");
+    assert_eq!(error.code(), Code::Unavailable);
+    wait_for_keys(1);
+    delays[1].set(Duration::ZERO);
+}
+
 #[test]
 fn while_all_disks_hang_no_member_withdraws_and_reads_and_leases_go_on() {
     let Some((cluster, delays)) = start(&Spec::of(Kind::Quorate, 3)) else {
@@ -165,6 +226,7 @@ fn while_all_disks_hang_no_member_withdraws_and_reads_and_leases_go_on() {
         assert_probe(member, "/health", 503, "DiskHangs");
         assert_probe(member, "/readyz", 503, "NothingCommits");
         assert_probe(member, "/livez", 200, "ok");
+        assert_eq!(grpc_health(member), ServingStatus::Serving);
         assert_eq!(count(member, "before", false).expect("a linearizable read"), 1);
         assert_eq!(renew(member, lease).expect("a renewal"), 300);
         assert!(!has_ever_withdrawn(member), "{}", member.log_text());

@@ -311,7 +311,7 @@ pub(crate) async fn health_watch(
 ) -> Result<Responses, Status> {
     let (sender, responses) = Sender::new(&context.shared.memory, 1, encode);
     let mut stopping = context.member.lifecycle.stopping();
-    let mut availability = context.member.health.availability_changes();
+    let mut service = context.member.health.service_changes();
     let mut defragmenting = context.member.committer.defragmenting.subscribe();
     // The stream must not keep the name, which may be as large as a request.
     let is_unknown = !request.service.is_empty();
@@ -330,7 +330,7 @@ pub(crate) async fn health_watch(
                 () = sender.closed() => return,
                 _ = stopping.wait_for(Option::is_some) => return,
                 Ok(()) = defragmenting.changed() => {}
-                Ok(()) = availability.changed() => {}
+                Ok(()) = service.changed() => {}
             }
         }
     });
@@ -352,8 +352,8 @@ fn health(context: &Context) -> HealthCheckResponse {
     let member = &context.member;
     let is_stopped = member.config.features.stop_grpc_service_on_defrag
         && *member.committer.defragmenting.borrow();
-    let is_unavailable = member.verdict().reaches(health::Level::Unavailable);
-    let status = if is_stopped || is_unavailable {
+    // Not for a cause that all members share: such a client would have no endpoint for its reads.
+    let status = if is_stopped || member.health.service().is_withdrawn() {
         ServingStatus::NotServing
     } else {
         ServingStatus::Serving

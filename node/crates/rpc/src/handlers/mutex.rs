@@ -47,6 +47,7 @@ use crate::locks::queue::Turn;
 use crate::memory::LockMemory;
 use crate::rules::{Basis, Needs};
 use crate::status::Status;
+use crate::withdrawal;
 
 /// The TTL of the lease that is granted for a request without one, as in etcd.
 const DEFAULT_TTL_SECONDS: i64 = 60;
@@ -185,6 +186,8 @@ impl Acquisition {
         let revision = tokio::select! {
             revision = turn => revision?,
             () = answer.closed() => return Err(api::Error::ContextCanceled.into()),
+            // Its key would get the lock without this member noticing, and keep all others waiting.
+            status = withdrawal::begun(&self.context) => return Err(status),
             _ = stopping.wait_for(Option::is_some) => return Err(api::Error::Stopped.into()),
         };
         // etcd answers `Campaign` with the header from before the wait.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{Fuse, FusedFuture as _};
-use health::{Level, Monitor, SAMPLE_INTERVAL, Sample, Verdict};
+use health::{Monitor, SAMPLE_INTERVAL, Sample, Verdict};
 use marks::mark;
 use raftpb::MemberId;
 
@@ -84,7 +84,6 @@ impl Published {
     fn update(&mut self, member: &Member) {
         let event = |text: String| member.health.add_event(member.clock.unix(), text);
         let verdict = member.verdict();
-        member.health.set_available(!verdict.reaches(Level::Unavailable));
 
         let leader = member.progress.leader();
         if std::mem::replace(&mut self.leader, leader) != leader {

@@ -169,6 +169,10 @@ impl Member {
         let applied = self.progress.applied();
         let identity = self.identify_now(credentials);
         if identity.is_err() && credentials.login_index().is_some_and(|index| index >= applied) {
+            if self.health.service().is_withdrawn() {
+                // The read would stall. The client has logged in at a member that serves.
+                return Err(api::Error::Withdrawn.with_reason(self.verdict()));
+            }
             raft_client.linearizable_read().await?;
             return self.identify_now(credentials);
         }

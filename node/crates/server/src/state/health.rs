@@ -21,7 +21,6 @@ pub struct HealthState {
     service: watch::Sender<Service>,
     /// A copy for the admission of each call, which must take no lock.
     is_withdrawn: AtomicBool,
-    is_available: watch::Sender<bool>,
     is_slower_than_peers: AtomicBool,
     events: Mutex<VecDeque<Event>>,
 }
@@ -39,11 +38,6 @@ impl HealthState {
     /// Changes of [`HealthState::service`].
     pub fn service_changes(&self) -> watch::Receiver<Service> {
         self.service.subscribe()
-    }
-
-    /// Changes when the verdict reaches or leaves [`health::Level::Unavailable`].
-    pub fn availability_changes(&self) -> watch::Receiver<bool> {
-        self.is_available.subscribe()
     }
 
     /// Sets what was seen of a cause that the monitor does not judge; `None` when it has ended.
@@ -87,10 +81,5 @@ impl HealthState {
         self.is_withdrawn.store(service.is_withdrawn(), Ordering::Relaxed);
         // Each stream of a client listens, so only a change is sent.
         self.service.send_if_modified(|known| std::mem::replace(known, service) != service);
-    }
-
-    pub(crate) fn set_available(&self, is_available: bool) {
-        self.is_available
-            .send_if_modified(|known| std::mem::replace(known, is_available) != is_available);
     }
 }
