@@ -70,28 +70,34 @@ pub struct Sample {
     pub has_leader: bool,
     /// How often it has seen a new leader.
     pub leader_changes: u64,
-    /// False for a learner, which has no such clients, and if the owner has switched it off.
+    /// A learner has no clients that it could send away.
+    pub is_learner: bool,
+    /// False if the owner has switched it off.
     pub may_withdraw: bool,
     /// Whether watchers or requests wait.
     pub has_clients: bool,
     /// Whether a snapshot replaces its database, which moves the indexes in one step.
     pub is_installing: bool,
+    /// Whether raft has published no indexes since the last sample, as with heartbeats of seconds.
+    pub are_indexes_old: bool,
     pub last_index: u64,
     pub committed: u64,
     /// The last index that is durable on this member.
     pub persisted: u64,
 }
 
-/// The result of asking each other voter for a linearizable read. Those that are not counted are
-/// known to be no better: they refuse connections, or they answer but serve no read or have a slow disk.
+/// The result of asking each other voter for a linearizable read. Those that are not counted
+/// answer, but serve no read or have a slow disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Peers {
-    /// All voters, including this member.
+    /// All voters, including this member unless it is a learner.
     pub voters: usize,
     /// Those that have served the read within [`PEER_CHECK_TIME_MAX`].
     pub serving: usize,
     /// Those that have not answered at all.
     pub silent: usize,
+    /// Those that refuse connections.
+    pub down: usize,
 }
 
 impl Peers {
@@ -155,6 +161,15 @@ impl Monitor {
             self.wait_left = self.wait_left.saturating_sub(1);
         }
 
+        if !sample.are_indexes_old {
+            self.judge_indexes(last);
+        }
+        self.decide();
+    }
+
+    fn judge_indexes(&mut self, last: Sample) {
+        let sample = self.last;
+        let is_same_leader = sample.leader_changes == last.leader_changes;
         let entries_wait = last.last_index > last.committed && sample.committed == last.committed;
         // Only a member that serves reads has the commit index of the cluster.
         let waits = entries_wait && sample.has_leader && is_same_leader && !self.is_stalled;
@@ -172,7 +187,6 @@ impl Monitor {
             self.slow_score.saturating_sub(PROMPT_CREDIT)
         };
         self.is_disk_slow = self.slow_score >= if self.is_disk_slow { 1 } else { SLOW_SCORE };
-        self.decide();
     }
 
     /// Returns whether the caller must begin a read now, and repeat it until it is served.
@@ -264,8 +278,8 @@ impl Monitor {
     /// The cause of reads that stall.
     fn stall(&self, peers: Peers) -> Option<Finding> {
         let stalled = seconds(READ_STALLED);
-        let Peers { voters, serving, silent } = peers;
-        let others = voters.saturating_sub(1);
+        let Peers { voters, serving, silent, down } = peers;
+        let others = voters.saturating_sub(usize::from(!self.last.is_learner));
         if !self.last.has_leader {
             if serving > 0 {
                 let text = format!(
@@ -293,7 +307,8 @@ impl Monitor {
         }
         let text =
             format!("a read has waited for {stalled} s or more, and no other voter is faster");
-        (silent == 0).then(|| Finding::new(Cause::Overloaded, text))
+        // Otherwise the leader may be gone, and the election timeout has not passed yet.
+        (silent + down == 0).then(|| Finding::new(Cause::Overloaded, text))
     }
 
     fn is_leader_new(&self) -> bool {
@@ -325,7 +340,8 @@ impl Monitor {
     }
 
     fn decide(&mut self) {
-        let next = if self.last.may_withdraw { self.advice() } else { Service::Serving };
+        let may_withdraw = self.last.may_withdraw && !self.last.is_learner;
+        let next = if may_withdraw { self.advice() } else { Service::Serving };
         if next.is_withdrawn() && !self.service.is_withdrawn() {
             let is_relapse = self.since_return.is_some_and(|samples| samples < RELAPSE_WINDOW);
             self.relapse_wait =

@@ -44,8 +44,8 @@ pub(crate) async fn admit(
     admitted: Result<(), api::Error>,
 ) -> Result<(), api::Error> {
     let health = &context.member.health;
-    // A call with `hasleader` still gets `no leader`, unless it is certain to do better elsewhere
-    // and would not be repeated after that error.
+    // A call with `hasleader` still gets `no leader`, unless it is certain to do better elsewhere:
+    // after that error the Go client repeats no write, and ends its watches.
     let progress = &context.member.progress;
     let error = match rule {
         WhileWithdrawn::Served => return admitted,
@@ -55,6 +55,9 @@ pub(crate) async fn admit(
         WhileWithdrawn::NotExecutedByFollower => api::Error::NotExecuted,
         WhileWithdrawn::NotExecuted if health.service() == Service::Withdrawn => {
             api::Error::NotExecuted
+        }
+        WhileWithdrawn::Explained if health.service() == Service::Withdrawn => {
+            api::Error::Withdrawn
         }
         WhileWithdrawn::NotExecuted => admitted.clone().map(|()| api::Error::NotExecuted)?,
         WhileWithdrawn::Explained => admitted.clone().map(|()| api::Error::Withdrawn)?,

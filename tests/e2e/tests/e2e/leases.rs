@@ -94,10 +94,13 @@ pub(crate) fn move_leader(cluster: &Cluster, index: usize) {
 #[test]
 fn a_lease_checkpoint_survives_a_restart_with_its_feature_gate() {
     const GRANTED: i64 = 1000;
-    const JUMP: i64 = 400;
+    /// At the checkpoint.
+    const LEFT: i64 = 700;
     for gate in [true, false] {
         let gates = format!("--feature-gates=LeaseCheckpoint={gate},LeaseCheckpointPersist={gate}");
+        // A step of the clock counts as a pause beyond three heartbeats.
         let spec = Spec::of(Kind::Quorate, 1).flag(&gates);
+        let spec = spec.flag("--heartbeat-interval=5000").flag("--election-timeout=50000");
         let Some(mut cluster) = Cluster::prepare(&spec) else {
             return report_skipped_test("lease_checkpoint", MISSING);
         };
@@ -117,10 +120,14 @@ fn a_lease_checkpoint_survives_a_restart_with_its_feature_gate() {
             index.expect("an index")
         };
         let before = applied();
-        clock.set(JUMP);
-        eventually("the shorter TTL", Duration::from_secs(10), || match left() {
-            seconds if seconds <= GRANTED - JUMP => Ok(()),
-            seconds => Err(format!("{seconds} s")),
+        let mut offset = 0;
+        eventually("the shorter TTL", Duration::from_secs(60), || {
+            offset += 14;
+            clock.set(offset);
+            match left() {
+                seconds if seconds < LEFT => Ok(()),
+                seconds => Err(format!("{seconds} s")),
+            }
         });
         if gate {
             // The checkpoint is a log entry without a client request.
@@ -133,7 +140,7 @@ fn a_lease_checkpoint_survives_a_restart_with_its_feature_gate() {
         cluster.members[0].start();
         let left = left();
         if gate {
-            assert!((1..=GRANTED - JUMP).contains(&left), "{left} s");
+            assert!((1..=LEFT).contains(&left), "{left} s");
         } else {
             assert!((GRANTED - 60..=GRANTED).contains(&left), "{left} s");
         }

@@ -2,9 +2,9 @@
 
 use super::*;
 
-const BOTH_SERVE: Peers = Peers { voters: 3, serving: 2, silent: 0 };
-const BOTH_SILENT: Peers = Peers { voters: 3, serving: 0, silent: 2 };
-const NONE_BETTER: Peers = Peers { voters: 3, serving: 0, silent: 0 };
+const BOTH_SERVE: Peers = Peers { voters: 3, serving: 2, silent: 0, down: 0 };
+const BOTH_SILENT: Peers = Peers { voters: 3, serving: 0, silent: 2, down: 0 };
+const NONE_BETTER: Peers = Peers { voters: 3, serving: 0, silent: 0, down: 0 };
 
 struct Member {
     monitor: Monitor,
@@ -78,7 +78,7 @@ impl Member {
 fn a_stalled_member_withdraws_only_if_the_others_may_do_better() {
     use Cause::{CutOff, FallsBehind, NoQuorum, Overloaded};
     use Service::{Isolated, Serving, Withdrawn};
-    let peers = |voters, serving, silent| Peers { voters, serving, silent };
+    let peers = |voters, serving, silent| Peers { voters, serving, silent, down: 0 };
     for (has_leader, peers, service, cause) in [
         (true, BOTH_SERVE, Withdrawn, FallsBehind),
         (false, peers(3, 1, 1), Withdrawn, CutOff),
@@ -150,7 +150,7 @@ fn a_member_returns_at_once_and_after_each_relapse_later() {
 
 #[test]
 fn an_unstable_member_returns_as_soon_as_it_is_needed() {
-    for peers in [Peers { voters: 3, serving: 1, silent: 0 }, BOTH_SILENT] {
+    for peers in [Peers { voters: 3, serving: 1, silent: 0, down: 0 }, BOTH_SILENT] {
         let mut member = Member::stalled(true, BOTH_SERVE);
         member.samples_until_return();
         member.serves_reads = false;
@@ -232,6 +232,19 @@ fn entries_that_no_quorum_stores_are_reported_and_the_member_keeps_serving() {
     assert!(!member.monitor.is_slower_than_peers(true));
     member.write(1, 0);
     assert_eq!(member.verdict(), (Service::Serving, vec![]));
+}
+
+#[test]
+fn a_long_heartbeat_or_election_timeout_is_no_finding() {
+    let mut member = Member::healthy();
+    member.sample.last_index += 1;
+    member.run(1);
+    member.sample.are_indexes_old = true;
+    member.run(2 * COMMIT_STALLED);
+    assert_eq!(member.verdict(), (Service::Serving, vec![]));
+
+    let leader_is_down = Peers { down: 1, ..NONE_BETTER };
+    assert_eq!(Member::stalled(true, leader_is_down).verdict(), (Service::Serving, vec![]));
 }
 
 #[test]

@@ -23,6 +23,7 @@ pub(super) async fn run(member: Arc<Member>, raft_client: Arc<RaftClient>) {
     let mut monitor = Monitor::default();
     let mut signs = Signs::new(&member);
     let mut published = Published::default();
+    let mut status = member.progress.status();
     let mut samples = tokio::time::interval(SAMPLE_INTERVAL);
     samples.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut read = pin!(Fuse::terminated());
@@ -35,7 +36,7 @@ pub(super) async fn run(member: Arc<Member>, raft_client: Arc<RaftClient>) {
             checked = &mut peers, if !peers.is_terminated() => monitor.peers_checked(checked),
             _ = samples.tick() => {
                 signs.tick(&member);
-                monitor.sample(sample(&member));
+                monitor.sample(sample(&member, &mut status));
                 if monitor.begins_check(!peers.is_terminated()) {
                     peers.set(member.peers.check_serving().fuse());
                 }
@@ -50,13 +51,16 @@ pub(super) async fn run(member: Arc<Member>, raft_client: Arc<RaftClient>) {
     }
 }
 
-fn sample(member: &Member) -> Sample {
-    let status = member.progress.status();
+/// `status` is that of the last sample, and is replaced.
+fn sample(member: &Member, status: &mut Arc<raftnode::Status>) -> Sample {
+    let last = std::mem::replace(status, member.progress.status());
     let state = member.state.get();
     Sample {
         has_leader: member.progress.leader() != 0,
         leader_changes: member.progress.leader_changes(),
-        may_withdraw: member.config.requests.auto_withdraw && !state.is_learner(),
+        may_withdraw: member.config.requests.auto_withdraw,
+        is_learner: state.is_learner(),
+        are_indexes_old: Arc::ptr_eq(&last, status),
         has_clients: member.raft_clients.serving().iter().any(|client| client.has_deadlines())
             || state.mvcc.watch_hub().has_streams(),
         is_installing: status.installing,

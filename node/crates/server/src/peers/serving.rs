@@ -11,7 +11,8 @@ use crate::peers::{Peers, with_deadlines};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Answer {
     Silent,
-    /// Its process is down, or it answers but serves no read.
+    Down,
+    /// It answers, but serves no read or is not fit for more clients.
     NoBetter,
     Serving,
 }
@@ -27,6 +28,7 @@ impl Peers {
             voters: cluster.voters().count(),
             serving: count(Answer::Serving),
             silent: count(Answer::Silent),
+            down: count(Answer::Down),
         }
     }
 
@@ -41,7 +43,8 @@ impl Peers {
             best = best.max(match answers.await {
                 (Ok(()), _) => return Answer::Serving,
                 (Err(_), Err(error)) if error.is_silence() => Answer::Silent,
-                (Err(_), _) => Answer::NoBetter,
+                (Err(_), Err(_)) => Answer::Down,
+                (Err(_), Ok(_)) => Answer::NoBetter,
             });
         }
         best
