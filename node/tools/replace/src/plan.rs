@@ -183,6 +183,18 @@ fn check_identity(
         ));
     }
     let listed = cluster.with_urls(own.peer_urls);
+    if let Log::Intact { member, .. } = files.log
+        && let Some(other) = cluster.members.iter().find(|other| other.id == member)
+        && listed.is_none_or(|listed| listed.id != member)
+    {
+        return Err(format!(
+            "the log belongs to member {member} ({}) at {}, but the settings have {} at {}; correct --data-dir and --wal-dir, or use the member's own --name and --initial-advertise-peer-urls",
+            other.name,
+            other.peer_urls.join(","),
+            own.name,
+            own.peer_urls.join(",")
+        ));
+    }
     for member in cluster.members.iter().filter(|member| is_started(member)) {
         let has_urls = listed.is_some_and(|listed| listed.id == member.id);
         if has_urls != (member.name == own.name) {

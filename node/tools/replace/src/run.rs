@@ -99,6 +99,13 @@ impl<'a> Repair<'a> {
         {
             bail!(reason);
         }
+        // With a mistyped path or a volume that is not mounted, an intact member looks lost.
+        let dir = &self.storage().data_dir;
+        ensure!(
+            self.options.force || dir.exists(),
+            "{} does not exist; correct --data-dir or mount its volume, or add --force if the directory is lost",
+            std::path::absolute(dir)?.display()
+        );
         let flags = self.options.connect.clone();
         let cluster = runtime.block_on(Cluster::find(flags, self.settings, &self.known_peers()))?;
         let mut progressed = Instant::now();
