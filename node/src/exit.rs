@@ -140,11 +140,12 @@ pub(crate) fn start_again() -> io::Error {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
     match std::env::current_exe() {
-        Ok(program) => std::process::Command::new(program)
-            .arg0(name)
-            .args(arguments)
-            .env(STARTED_AGAIN, "1")
-            .exec(),
+        Ok(program) => {
+            // After the upgrade of a package, only this link leads to the running program.
+            let program = if program.exists() { program } else { "/proc/self/exe".into() };
+            let mut command = std::process::Command::new(program);
+            command.arg0(name).args(arguments).env(STARTED_AGAIN, "1").exec()
+        }
         Err(error) => error,
     }
 }

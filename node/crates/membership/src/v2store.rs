@@ -44,6 +44,12 @@ pub fn members(bytes: &[u8]) -> Vec<Member> {
     decode(bytes).map_or_else(Vec::new, |contents| contents.members.into_values().collect())
 }
 
+/// The removed members in a v2 store; none if it is invalid.
+#[must_use]
+pub fn removed(bytes: &[u8]) -> BTreeSet<MemberId> {
+    decode(bytes).map_or_else(BTreeSet::new, |contents| contents.removed)
+}
+
 /// The parts of a v2 store that matter to this program.
 #[derive(Debug)]
 pub(crate) struct Contents {

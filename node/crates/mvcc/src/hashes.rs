@@ -20,6 +20,11 @@ impl Mvcc {
         if let Some(stored) = self.hashes.lock().iter().find(|hash| hash.revision == revision) {
             return Ok((*stored, self.revision()));
         }
+        self.compute_hash(revision)
+    }
+
+    /// Like [`Mvcc::hash_by_revision`], but always of the records as they are now.
+    pub fn compute_hash(&self, revision: i64) -> Result<(KeyValueHash, i64), Error> {
         // A compaction in the meantime removes revisions from the index: start again.
         loop {
             let (current, hash) = {

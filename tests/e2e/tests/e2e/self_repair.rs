@@ -282,6 +282,42 @@ fn start_with_tls(spec: &Spec) -> Option<(Cluster, Etcdctl)> {
     Some((cluster, etcdctl))
 }
 
+/// For that revision the peers have a stored hash, which is older than the damage.
+#[test]
+fn silent_damage_after_a_compaction_at_the_current_revision_is_not_copied() {
+    let Some(mut cluster) = start("repair_after_compaction", &[]) else { return };
+    let etcdctl = cluster.members[1].etcdctl();
+    let revision = etcdctl.json(&["get", "marked"])["header"]["revision"].to_string();
+    etcdctl.ok(&["compact", "--physical", &revision]);
+    for member in &cluster.members {
+        until_logged(member, "finished scheduled compaction");
+        commit(member);
+    }
+    alter_value(&cluster.members[2], b'X');
+    let member = &mut cluster.members[0];
+    member.kill();
+    damage_page(member);
+    let log = log_of_failed_start(member);
+    assert!(log.contains("no majority has the same data"), "{log}");
+}
+
+#[test]
+fn a_forced_cluster_is_not_repaired_from_the_members_that_it_has_removed() {
+    let Some(mut cluster) = start("repair_after_force", &[]) else { return };
+    cluster.members.iter_mut().for_each(Member::kill);
+    let (forced, former) = cluster.members.split_first_mut().expect("three members");
+    forced.flags.push("--force-new-cluster".to_owned());
+    forced.start();
+    forced.flags.pop();
+    commit(forced);
+    forced.kill();
+    damage_page(forced);
+    former.iter_mut().for_each(Member::spawn);
+    former.iter_mut().for_each(Member::wait_ready);
+    let log = log_of_failed_start(forced);
+    assert!(log.contains("they continue another history"), "{log}");
+}
+
 #[test]
 fn a_member_whose_hash_alone_differs_is_repaired_without_an_alarm() {
     let gates = "--feature-gates=CompactHashCheck=true,InitialCorruptCheck=true";

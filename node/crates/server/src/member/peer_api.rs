@@ -122,6 +122,9 @@ impl PeerApi for MemberApi {
                 repair::Request::Compare { revision } => {
                     member.leave_if_diverged(revision).await.map_err(refusal)?;
                 }
+                repair::Request::Hash { revision } => {
+                    return Ok(member.hash_for_repair(revision).await.map_err(refusal)?.encode());
+                }
             }
             Ok(Bytes::from_static(b"{}"))
         })

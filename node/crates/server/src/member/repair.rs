@@ -14,6 +14,8 @@ use crate::damage::Damage;
 use crate::loops::raft_client::RaftClient;
 use crate::member::Member;
 use crate::member::hashes::{PeerHash, differs_alone};
+use crate::peers::NO_KEYS_TO_HASH;
+use crate::peers::repair::ComputedHash;
 
 impl Member {
     /// The known damage of the database, if the flags and the number of voters allow its repair.
@@ -86,6 +88,21 @@ impl Member {
         let answers = join_all(others.into_iter().map(is_healthy)).await;
         answers.into_iter().filter(|is_healthy| *is_healthy).count()
             >= need(cluster.voters().count())
+    }
+
+    /// Computes the hash with which a peer compares the database that it has fetched.
+    ///
+    /// # Errors
+    /// Why there is no hash that can be compared.
+    pub(crate) async fn hash_for_repair(&self, revision: i64) -> Result<ComputedHash, String> {
+        let state = self.state.get();
+        let computed = tokio::task::spawn_blocking(move || state.mvcc.compute_hash(revision)).await;
+        let computed = computed.map_err(|error| error.to_string())?;
+        let (hash, _) = computed.map_err(|error| error.to_string())?;
+        if !hash.is_comparable() {
+            return Err(NO_KEYS_TO_HASH.to_owned());
+        }
+        Ok(ComputedHash { hash: hash.hash, compact_revision: hash.compact_revision })
     }
 
     /// Starts to send the database to a member, with everything that is committed now.

@@ -14,7 +14,7 @@ use crate::peers::{Peers, STARTING_OR_STOPPING};
 /// databases. The leader then raises the alarm.
 const COMPARISON_TIME_MAX: Duration = Duration::from_secs(300);
 
-/// A request. Its response is `{}`, or 400 with the reason.
+/// A request. Its response is a JSON object, or 400 with the reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Request {
     /// The receiver starts to send its database to the peer URL of a member.
@@ -22,6 +22,30 @@ pub(crate) enum Request {
     /// The receiver compares its hash with those of its peers, and stops for a repair if it alone
     /// differs. It does not take the sender's word for that.
     Compare { revision: i64 },
+    /// The receiver computes its hash now, and returns it as [`ComputedHash`]. For the revision of a
+    /// compaction, `/members/hashkv` would return the hash of that time.
+    Hash { revision: i64 },
+}
+
+/// The response to [`Request::Hash`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ComputedHash {
+    pub hash: u32,
+    pub compact_revision: i64,
+}
+
+impl ComputedHash {
+    /// The body of the response.
+    pub(crate) fn encode(self) -> Bytes {
+        json!({ "hash": self.hash, "compact_revision": self.compact_revision }).to_string().into()
+    }
+
+    /// The response in a body, if it is valid.
+    pub(crate) fn decode(body: &[u8]) -> Option<ComputedHash> {
+        let json: Value = serde_json::from_slice(body).ok()?;
+        let hash = json["hash"].as_u64()?.try_into().ok()?;
+        Some(ComputedHash { hash, compact_revision: json["compact_revision"].as_i64()? })
+    }
 }
 
 impl Request {
@@ -30,6 +54,7 @@ impl Request {
         let json = match self {
             Request::Send { to, token } => json!({ "send_to": to.0, "token": token }),
             Request::Compare { revision } => json!({ "compare_at": revision }),
+            Request::Hash { revision } => json!({ "hash_at": revision }),
         };
         json.to_string().into()
     }
@@ -39,6 +64,9 @@ impl Request {
         let json: Value = serde_json::from_slice(body).ok()?;
         if let Some(revision) = json["compare_at"].as_i64() {
             return (revision > 0).then_some(Request::Compare { revision });
+        }
+        if let Some(revision) = json["hash_at"].as_i64() {
+            return (revision > 0).then_some(Request::Hash { revision });
         }
         let to = MemberId(json["send_to"].as_u64()?);
         Some(Request::Send { to, token: json["token"].as_u64()? })
@@ -92,7 +120,7 @@ mod tests {
     #[test]
     fn only_complete_requests_are_decoded() {
         let send = Request::Send { to: MemberId(u64::MAX), token: u64::MAX - 1 };
-        for request in [send, Request::Compare { revision: 9 }] {
+        for request in [send, Request::Compare { revision: 9 }, Request::Hash { revision: 9 }] {
             assert_eq!(Request::decode(&request.encode()), Some(request));
         }
         for body in ["", "[]", "7", r#"{"send_to":1}"#, r#"{"compare_at":0}"#] {

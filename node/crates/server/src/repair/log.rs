@@ -7,7 +7,7 @@ use backend::{Applied, Backend};
 use platform::Disk;
 use rafthttp::ClusterId;
 use raftpb::conf::decode_conf_change;
-use raftpb::{EntryType, HardState, MemberId, Snapshot};
+use raftpb::{ConfChangeType, EntryType, HardState, MemberId, Snapshot};
 use snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
 
@@ -27,6 +27,8 @@ pub(super) struct Log {
     pub position: Position,
     /// The peer URLs in the last snapshot and in the entries after it.
     pub peer_urls: BTreeSet<String>,
+    /// The members whose removal is committed.
+    pub removed: BTreeSet<MemberId>,
 }
 
 /// The indexes and terms of a log.
@@ -69,7 +71,16 @@ impl Log {
         let changed = on_disk.entries.iter().filter(is_conf_change).filter_map(|entry| {
             Some(membership::Change::decode(&decode_conf_change(entry).ok()?).ok()?.member)
         });
-        let listed = membership::v2store::members(&snapshotter.of_record(last.metadata()).data);
+        let store = snapshotter.of_record(last.metadata()).data;
+        let committed =
+            on_disk.entries.iter().filter(|entry| entry.index <= position.hard_state.commit);
+        let removals = committed
+            .filter(is_conf_change)
+            .filter_map(|entry| decode_conf_change(entry).ok())
+            .filter(|change| change.change_type() == ConfChangeType::ConfChangeRemoveNode);
+        let mut removed = membership::v2store::removed(&store);
+        removed.extend(removals.map(|change| MemberId(change.node_id)));
+        let listed = membership::v2store::members(&store);
         let members = listed.into_iter().chain(changed);
         let ids = Ids {
             member: MemberId(on_disk.metadata.node_id),
@@ -79,6 +90,7 @@ impl Log {
             wal,
             ids,
             position,
+            removed,
             peer_urls: members.flat_map(|member| member.peer_urls).collect(),
         })
     }

@@ -1,5 +1,5 @@
-//! The healthy majority that a repair needs, and its word on a fetched database. Every version of etcd
-//! and Quorate answers these requests.
+//! The healthy majority that a repair needs, and its word on a fetched database. The peers may run
+//! any version of etcd or Quorate.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -13,6 +13,7 @@ use raftpb::MemberId;
 
 use crate::config::Config;
 use crate::peers::NO_KEYS_TO_HASH;
+use crate::peers::repair::{ComputedHash, Request};
 use crate::repair::log::{Ids, Log};
 
 /// The timeout of a request for a read or for the members.
@@ -65,7 +66,7 @@ impl Majority {
         let peer_client = peer_client(config).within(REQUEST_TIME_MAX);
         let deadline = Instant::now() + config.raft.request_timeout();
         loop {
-            let found = Majority::search(&peer_client, log.ids, &urls).await;
+            let found = Majority::search(&peer_client, log, &urls).await;
             if found.is_ok() || Instant::now() >= deadline {
                 return found;
             }
@@ -75,15 +76,23 @@ impl Majority {
 
     async fn search(
         peer_client: &PeerClient,
-        ids: Ids,
+        log: &Log,
         urls: &BTreeSet<&String>,
     ) -> Result<Majority, String> {
+        let ids = log.ids;
         let requests = urls.iter().map(|url| Box::pin(current_members(peer_client, ids, url)));
         let (members, _) = futures::future::select_ok(requests)
             .await
             .map_err(|reason| format!("no healthy majority: no peer serves a read ({reason})"))?;
         if members.iter().all(|member| member.id != ids.member) {
             return Err(format!("{} is not a member of the cluster any more", ids.member));
+        }
+        // The list follows a linearizable read, and an ID never returns.
+        if let Some(removed) = members.iter().find(|member| log.removed.contains(&member.id)) {
+            return Err(format!(
+                "the peers list member {}, whose removal this log has committed: they continue another history, as after --force-new-cluster; stop them",
+                removed.id
+            ));
         }
         let is_serving = async |voter: &MemberInfo| {
             for url in &voter.peer_urls {
@@ -130,7 +139,7 @@ impl Majority {
     ) -> Result<(), String> {
         let peer_client = self.peer_client.within(HASH_TIME_MIN + 10 * took);
         let request = async |voter: &MemberInfo| {
-            (voter.id, self.request_hash(&peer_client, voter, fetched.revision).await)
+            (voter.id, self.request_hash(&peer_client, voter, fetched).await)
         };
         let answers = join_all(self.serving.iter().map(request)).await;
         let voters = self.members.iter().filter(|member| !member.is_learner).count();
@@ -147,19 +156,23 @@ impl Majority {
         &self,
         patient: &PeerClient,
         voter: &MemberInfo,
-        revision: i64,
+        fetched: KeyValueHash,
     ) -> Answer {
         for url in &voter.peer_urls {
             // After the read it has applied that revision.
             if self.peer_client.downgrade_enabled(std::slice::from_ref(url)).await.is_err() {
                 continue;
             }
-            match patient.hash_kv(url, self.ids.cluster, revision).await {
-                Ok(answer) => {
-                    return Answer::Hash {
-                        hash: answer.hash,
-                        compact_revision: answer.compact_revision,
-                    };
+            let request = Request::Hash { revision: fetched.revision }.encode();
+            let computed = match patient.repair(url, self.ids.cluster, request).await {
+                Err(rafthttp::Error::Status { status: 404, .. }) => {
+                    self.request_hash_of_etcd(patient, url, fetched).await.map(Some)
+                }
+                response => response.map(|body| ComputedHash::decode(&body)),
+            };
+            match computed {
+                Ok(Some(ComputedHash { hash, compact_revision })) => {
+                    return Answer::Hash { hash, compact_revision };
                 }
                 Err(rafthttp::Error::Status { status: 400, body, .. }) => {
                     return if body.contains(NO_KEYS_TO_HASH) {
@@ -168,10 +181,29 @@ impl Majority {
                         Answer::Refused
                     };
                 }
-                Err(_) => {}
+                Ok(None) | Err(_) => {}
             }
         }
         Answer::Silent
+    }
+
+    /// For the revision of a compaction, etcd returns the hash of that time, which shows no later damage.
+    /// It computes that of revision 0, which is the same revision unless there was a write since.
+    async fn request_hash_of_etcd(
+        &self,
+        patient: &PeerClient,
+        url: &str,
+        fetched: KeyValueHash,
+    ) -> Result<ComputedHash, rafthttp::Error> {
+        let mut current = None;
+        if fetched.revision == fetched.compact_revision {
+            current = patient.hash_kv(url, self.ids.cluster, 0).await.ok();
+        }
+        let answer = match current.filter(|answer| answer.revision == fetched.revision) {
+            Some(answer) => answer,
+            None => patient.hash_kv(url, self.ids.cluster, fetched.revision).await?,
+        };
+        Ok(ComputedHash { hash: answer.hash, compact_revision: answer.compact_revision })
     }
 }
 
@@ -212,7 +244,8 @@ fn judge(
     let own = Answer::Hash { hash: fetched.hash, compact_revision: fetched.compact_revision };
     // After a compaction during the transfer, the sender stands for its database.
     let of_source = answers.iter().filter(|(id, _)| *id == source).map(|(_, answer)| *answer);
-    let references: Vec<Answer> = [own].into_iter().chain(of_source).collect();
+    let is_later = |answer: &Answer| matches!(answer, Answer::Hash { compact_revision, .. } if *compact_revision > fetched.compact_revision);
+    let references: Vec<Answer> = [own].into_iter().chain(of_source.filter(is_later)).collect();
     let is_equal = |answer: Answer| match answer {
         Answer::Hash { .. } if !fetched.is_comparable() => None,
         Answer::Hash { hash, compact_revision } => {
