@@ -4,6 +4,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -13,11 +15,11 @@ use tokio::task::JoinSet;
 use workers::Workers;
 
 use crate::client::{PeerStream, set_options};
-use crate::config::Config;
+use crate::config::{Config, Timeouts};
 use crate::deadline::DeadlineStream;
 use crate::error::chain;
 use crate::peers::Peers;
-use crate::response::PeerBody;
+use crate::response::{Answer, PeerBody};
 use crate::sender::Sender;
 use crate::server::Server;
 use crate::shared_socket::{SharedSocket, WeakSocket};
@@ -30,6 +32,9 @@ const TLS_OPEN_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// The pause after a failed accept, for example when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Connections of one listener of [`serve_single_requests`]; further ones wait.
+const SINGLE_REQUESTS_MAX: usize = 64;
 
 /// What all listeners of the peer port share.
 pub(crate) struct PeerPort {
@@ -86,6 +91,49 @@ impl PeerPort {
     }
 }
 
+/// Serves one request on each connection, for a member that has no peers yet. An error of `respond`
+/// closes the connection without a response.
+pub(crate) async fn serve_single_requests<F>(
+    listener: tls::Serving,
+    timeouts: Timeouts,
+    respond: impl Fn(Request<Incoming>) -> F + Clone + Send + 'static,
+) where
+    F: Future<Output = std::io::Result<Answer>> + Send + 'static,
+{
+    let mut connections = JoinSet::new();
+    loop {
+        if connections.len() == SINGLE_REQUESTS_MAX {
+            connections.join_next().await;
+        }
+        let Ok((socket, from)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        set_options(&socket, Some(timeouts.write));
+        let port = listener.port.clone();
+        let time_limit = timeouts.read;
+        let service = service_fn(respond.clone());
+        let mut builder = builder(&timeouts);
+        builder.keep_alive(false);
+        connections.spawn(async move {
+            let opening = port.open(socket, from, |socket| socket);
+            if let Ok(Some(opened)) = tokio::time::timeout(time_limit, opening).await {
+                let _ = builder.serve_connection(TokioIo::new(opened.stream), service).await;
+            }
+        });
+    }
+}
+
+fn builder(timeouts: &Timeouts) -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(timeouts.read)
+        .max_headers(HEADERS_MAX)
+        .title_case_headers(true);
+    builder
+}
+
 async fn connection(
     peer_port: Arc<PeerPort>,
     port: Port,
@@ -115,13 +163,6 @@ async fn connection(
     };
     let certificate = opened.stream.peer_certificate();
     let io: PeerStream = TokioIo::new(opened.stream);
-    let mut builder = http1::Builder::new();
-    builder
-        .timer(TokioTimer::new())
-        .header_read_timeout(timeouts.read)
-        .max_headers(HEADERS_MAX)
-        .title_case_headers(true)
-        .keep_alive(true);
     let is_stream = Arc::new(Notify::new());
     let service = service_fn({
         let peer_port = peer_port.clone();
@@ -142,7 +183,7 @@ async fn connection(
             }
         }
     });
-    let mut connection = Box::pin(builder.serve_connection(io, service));
+    let mut connection = Box::pin(builder(timeouts).serve_connection(io, service));
     let result = tokio::select! {
         result = &mut connection => Some(result),
         // From now on, the thread that has a message for the peer writes it.

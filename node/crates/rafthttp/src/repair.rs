@@ -13,26 +13,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use tls::{Port, Remote, Serving, Socket};
+use tls::Serving;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::config::{ClusterId, Timeouts};
+use crate::listener::serve_single_requests;
 use crate::request::next_piece;
 use crate::response::{Answer, empty, text, with_cluster_id};
 
 pub(crate) const DATABASE_PATH: &str = "/quorate/repair/database";
-
-/// Connections of one listener; further ones wait. All but one are closed after their first request.
-const CONNECTIONS_MAX: usize = 64;
-
-/// The pause after a failed accept.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Serves the peer port until it is dropped. It closes a connection at any other request than a
 /// database, as a member does that has not started yet.
@@ -62,7 +54,10 @@ impl RepairPort {
         let shared = Arc::new(Shared { cluster_id, timeouts, expected: Mutex::default() });
         let mut tasks = JoinSet::new();
         for listener in listeners {
-            tasks.spawn(accept(shared.clone(), listener));
+            let timeouts = shared.timeouts.clone();
+            let shared = shared.clone();
+            let respond = move |request| answer(shared.clone(), request);
+            tasks.spawn(serve_single_requests(listener, timeouts, respond));
         }
         RepairPort { shared, _listeners: tasks }
     }
@@ -90,33 +85,6 @@ impl Transfer {
         }
         Ok(piece)
     }
-}
-
-async fn accept(shared: Arc<Shared>, listener: Serving) {
-    let mut connections = JoinSet::new();
-    loop {
-        if connections.len() == CONNECTIONS_MAX {
-            connections.join_next().await;
-        }
-        match listener.accept().await {
-            Ok((socket, from)) => {
-                connections.spawn(connection(shared.clone(), listener.port.clone(), socket, from));
-            }
-            Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
-        }
-    }
-}
-
-async fn connection(shared: Arc<Shared>, port: Port, socket: Socket, from: Remote) {
-    let time_limit = shared.timeouts.read;
-    let Ok(Some(opened)) = timeout(time_limit, port.open(socket, from, |socket| socket)).await
-    else {
-        return;
-    };
-    let service = service_fn(move |request| answer(shared.clone(), request));
-    let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(time_limit).keep_alive(false);
-    let _ = builder.serve_connection(TokioIo::new(opened.stream), service).await;
 }
 
 /// An error closes the connection without a response.
