@@ -131,7 +131,8 @@ mod tests {
             figures.sessions[0].has_ended = true;
             figures.leader_changes = 1;
         };
-        assert_eq!(count("disk-slow-leader", leaves), 0);
+        assert_eq!(count("loss", leaves), 0);
+        assert_eq!(count("disk-slow-leader", leaves), 1, "its session must go on");
         assert_eq!(count("disk-slow-all", leaves), 3);
         assert_eq!(count("none", leaves), 3);
     }

@@ -317,10 +317,13 @@ impl Monitor {
 
     /// What would be best for clients with all endpoints.
     fn advice(&self) -> Service {
-        let Some(peers) = self.peers.filter(|peers| peers.may_suffice()) else {
+        let was_withdrawn = self.service.is_withdrawn();
+        // It takes a quorum to leave, but one peer that serves is better than a member that stalls.
+        let stays_away = |peers: &Peers| was_withdrawn && self.is_stalled && peers.serving > 0;
+        let Some(peers) = self.peers.filter(|peers| peers.may_suffice() || stays_away(peers))
+        else {
             return Service::Serving;
         };
-        let was_withdrawn = self.service.is_withdrawn();
         if !self.is_stalled {
             let waits = was_withdrawn && self.wait_left > 0 && peers.serving > 0;
             return if waits { Service::Withdrawn } else { Service::Serving };

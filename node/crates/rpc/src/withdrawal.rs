@@ -115,9 +115,10 @@ pub(crate) fn ends_connection(
 /// Whether a call that has sent nothing ends with REFUSED_STREAM instead of this error.
 ///
 /// gRPC libraries then repeat it at once at the next endpoint. The Go client would first log in again,
-/// so that with two endpoints each login goes to the other member, and each stream to this one.
+/// so that with two endpoints each login goes to the other member, and each stream to this one. It uses its
+/// keep-alive stream in a way that rules this repetition out.
 pub(crate) fn refuses_stream(method: &str, status: &Status) -> bool {
-    matches!(method, "Watch" | "LeaseKeepAlive") && is_rejection(status)
+    method == "Watch" && is_rejection(status)
 }
 
 fn is_rejection(status: &Status) -> bool {

@@ -162,12 +162,12 @@ fn a_go_client_with_a_login_and_two_endpoints_is_not_kept_by_the_sick_one() {
     leader.ok(&["user", "add", "root:secret"]);
     leader.ok(&["auth", "enable"]);
     delays[2].set(HANGS);
-    let leader = leader.flag("user", "root:secret");
+    let leader = leader.flag("--user", "root:secret");
     leader.ok(&["put", "k", "v"]);
     wait_for_metric(&cluster.members[2], "quorate_withdrawn", 1.0);
 
     let etcdctl = Etcdctl::new(&cluster.endpoints()[1..]).expect("it was found");
-    let etcdctl = etcdctl.flag("user", "root:secret");
+    let etcdctl = etcdctl.flag("--user", "root:secret");
     let member = &cluster.members[1];
     let id = crate::membership::id_of(&leader, &member.peer_url);
     for _ in 0..4 {

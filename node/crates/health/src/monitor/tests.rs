@@ -212,7 +212,8 @@ fn a_check_from_before_an_election_is_no_reason_to_withdraw() {
 #[test]
 fn a_stalled_member_returns_only_if_the_others_are_no_better_twice() {
     let mut member = Member::stalled(true, BOTH_SERVE);
-    for peers in [NONE_BETTER, BOTH_SERVE, NONE_BETTER] {
+    let one_serves = Peers { serving: 1, ..NONE_BETTER };
+    for peers in [NONE_BETTER, BOTH_SERVE, one_serves, one_serves, NONE_BETTER] {
         member.peers = peers;
         member.run(1);
         assert_eq!(member.monitor.service(), Service::Withdrawn);

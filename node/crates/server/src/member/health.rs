@@ -29,7 +29,12 @@ impl Member {
     }
 
     fn verdict_with(&self, mut disks: Vec<Finding>) -> Verdict {
-        disks.extend(self.health.findings());
+        disks.extend(self.health.findings().into_iter().map(|mut finding| {
+            if finding.cause == Cause::FallsBehind && !self.lifecycle.is_published() {
+                finding.text.insert_str(0, "this member still catches up after its start: ");
+            }
+            finding
+        }));
         Verdict::new(disks, self.health.service())
     }
 
