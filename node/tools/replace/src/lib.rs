@@ -50,7 +50,7 @@ pub type ReadSettings = fn(&[String]) -> Result<Settings>;
 #[derive(Parser)]
 #[command(name = "quorate repair", args_override_self = true, verbatim_doc_comment)]
 struct Flags {
-    /// Replace the member also if its log can be read, if its data directory does not exist, or if the cluster does not list it
+    /// Replace the member also if its log can be read, if its directories do not exist, or if the cluster does not list it
     #[arg(long)]
     force: bool,
     /// How long one step may wait, such as for the learner to catch up

@@ -106,6 +106,13 @@ impl<'a> Repair<'a> {
             "{} does not exist; correct --data-dir or mount its volume, or add --force if the directory is lost",
             std::path::absolute(dir)?.display()
         );
+        let storage = self.storage();
+        let may_be_elsewhere = storage.database_path().exists() && !storage.wal_dir().exists();
+        ensure!(
+            self.options.force || self.record.is_some() || !may_be_elsewhere,
+            "there is a database, but {} does not exist; give the member's --wal-dir, or add --force if the log is lost",
+            storage.wal_dir().display()
+        );
         let flags = self.options.connect.clone();
         let cluster = runtime.block_on(Cluster::find(flags, self.settings, &self.known_peers()))?;
         let mut progressed = Instant::now();
@@ -157,6 +164,13 @@ impl<'a> Repair<'a> {
             Action::Start => self.start()?,
             Action::Finish { member, is_voter } => {
                 self.finish(member, is_voter)?;
+                let mut errors = observed.answers.iter().flat_map(|answer| &answer.errors);
+                if errors.any(|error| error.contains("alarm:CORRUPT")) {
+                    show(
+                        "next",
+                        "the alarm CORRUPT still stops all writes: compare `etcdctl endpoint hashkv --cluster`, then run `etcdctl alarm disarm`",
+                    );
+                }
                 return Ok(Turn::Done);
             }
         }

@@ -96,6 +96,8 @@ fn nothing_is_touched_without_a_majority_and_a_supervisor_may_run_the_learner() 
     // As the first member of kubeadm: only its database has the others.
     member.set_flag("initial-cluster", &format!("m0={url}"));
     assert_does_not_start(member, "contains no log");
+    assert_refuses(&mut repair(member, &[]), &dir, "give the member's --wal-dir");
+    fs::create_dir(dir.join("member/wal")).expect("the test's own directory");
     let mut impatient = repair(member, &["--wait-seconds=1", "--command-timeout=2s"]);
     assert_refuses(&mut impatient, &dir, "no healthy majority");
 
