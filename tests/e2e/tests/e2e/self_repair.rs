@@ -302,6 +302,27 @@ fn silent_damage_after_a_compaction_at_the_current_revision_is_not_copied() {
 }
 
 #[test]
+fn a_member_keeps_its_vote_if_its_peers_would_refuse_their_databases() {
+    let spec = Spec { kinds: vec![Kind::Quorate, Kind::Etcd, Kind::Etcd], flags: Vec::new() };
+    let Some(mut cluster) = Cluster::start(&spec.flag("--bcrypt-cost=4")) else {
+        return report_skipped_test("repair_without_source", MISSING);
+    };
+    let member = &mut cluster.members[0];
+    let etcdctl = member.etcdctl();
+    fill(&etcdctl);
+    commit(member);
+    etcdctl.ok(&["user", "add", "root:secret"]);
+    etcdctl.ok(&["auth", "enable"]);
+    let etcdctl = etcdctl.flag("--user", "root:secret");
+    damage_page(member);
+    assert!(!etcdctl.run(&["get", "marked"]).status.success());
+    until_damage_is_reported(member);
+    assert_eq!(member.exit_within(Duration::from_secs(3)), None, "{}", member.log_text());
+    assert!(!member.log_text().contains("trying to repair"), "{}", member.log_text());
+    etcdctl.ok(&["put", "still", "serving"]);
+}
+
+#[test]
 fn a_forced_cluster_is_not_repaired_from_the_members_that_it_has_removed() {
     let Some(mut cluster) = start("repair_after_force", &[]) else { return };
     cluster.members.iter_mut().for_each(Member::kill);

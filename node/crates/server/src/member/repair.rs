@@ -16,6 +16,7 @@ use crate::member::Member;
 use crate::member::hashes::{PeerHash, differs_alone};
 use crate::peers::NO_KEYS_TO_HASH;
 use crate::peers::repair::ComputedHash;
+use crate::repair::files::Files;
 
 impl Member {
     /// The known damage of the database, if the flags and the number of voters allow its repair.
@@ -39,11 +40,27 @@ impl Member {
         let Some(damage) = self.repairable_damage() else {
             return Err("its flags or the number of voters allow no repair".to_owned());
         };
-        if !self.lifecycle.is_stopping() && !self.are_others_a_healthy_majority().await {
-            return Err("the other members are not a healthy majority".to_owned());
+        if !self.lifecycle.is_stopping() {
+            self.check_repair_can_succeed().await?;
+            if !self.are_others_a_healthy_majority().await {
+                return Err("the other members are not a healthy majority".to_owned());
+            }
         }
         self.lifecycle.fatal(damage.text().to_owned());
         Ok(())
+    }
+
+    /// A member that has left does not start again without the repair, and its vote would be lost.
+    async fn check_repair_can_succeed(&self) -> Result<(), String> {
+        let state = self.state.get();
+        if state.auth.is_enabled() && !self.peers.has_repair_source().await {
+            return Err("its peers run etcd, which sends its database only to root".to_owned());
+        }
+        let disk = self.disk.clone();
+        let storage = self.config.storage.clone();
+        let bytes = state.backend.size_bytes();
+        let check = move || Files::new(disk.as_ref(), &storage).check_repairable(bytes);
+        tokio::task::spawn_blocking(check).await.map_err(|error| error.to_string())?
     }
 
     /// Compares the hash at a revision with those of the peers, and stops the member for its repair if

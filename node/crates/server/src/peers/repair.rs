@@ -85,6 +85,20 @@ impl Peers {
         self.handle.send_for_repair(to, token, Box::new(source)).await
     }
 
+    /// Whether another voter knows these requests, which it shows by rejecting an empty one.
+    pub(crate) async fn has_repair_source(&self) -> bool {
+        let cluster = self.state.get().cluster.get();
+        let others = cluster.voters().filter(|voter| voter.id != self.id);
+        let urls: Vec<String> = others.flat_map(|voter| self.urls(voter.id)).collect();
+        let peer_client = self.peer_client.within(health::PEER_CHECK_TIME_MAX);
+        let requests =
+            urls.iter().map(|url| peer_client.repair(url, self.cluster_id, Bytes::new()));
+        let responses = futures::future::join_all(requests).await;
+        responses
+            .iter()
+            .any(|response| matches!(response, Err(rafthttp::Error::Status { status: 400, .. })))
+    }
+
     /// Sends [`Request::Compare`].
     ///
     /// # Errors

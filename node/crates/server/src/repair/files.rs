@@ -22,6 +22,10 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// database is removed.
 const RESERVE_BYTES: u64 = 256 << 20;
 
+/// Repairs within an hour. Damage that returns so often has a cause that no repair removes, and each
+/// costs a peer a transfer. Beyond it the start fails.
+const REPAIRS_PER_HOUR_MAX: usize = 3;
+
 const HOUR_SECONDS: u64 = 3600;
 
 /// The files of one member.
@@ -62,6 +66,28 @@ impl<'a> Files<'a> {
         }
     }
 
+    /// Fails if a repair of a database of this size is known to fail.
+    pub(crate) fn check_repairable(&self, database_bytes: u64) -> Result<(), String> {
+        self.check_frequency()?;
+        self.make_room(database_bytes);
+        match platform::free_bytes(&self.config.snap_dir()) {
+            Ok(free_bytes) if free_bytes < database_bytes => Err(format!(
+                "a second database of {database_bytes} bytes does not fit into {free_bytes} free bytes"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn check_frequency(&self) -> Result<(), String> {
+        let recent = self.recent_repairs(SystemTime::now()).len();
+        if recent < REPAIRS_PER_HOUR_MAX {
+            return Ok(());
+        }
+        Err(format!(
+            "the database was already repaired {recent} times within an hour; check the disk and the memory of this machine"
+        ))
+    }
+
     /// The size of the database; `None` if it is missing.
     pub(super) fn database_bytes(&self) -> Option<u64> {
         self.disk.open(&self.config.database_path(), OpenMode::Read).ok()?.len().ok()
@@ -96,7 +122,7 @@ impl<'a> Files<'a> {
     }
 
     /// The times of the repairs within an hour of `now`.
-    pub(super) fn recent_repairs(&self, now: SystemTime) -> Vec<u64> {
+    fn recent_repairs(&self, now: SystemTime) -> Vec<u64> {
         let content = self.read(&self.history_path()).unwrap_or_default();
         let times = content.lines().filter_map(|line| line.parse::<u64>().ok());
         times.filter(|time| time.abs_diff(seconds(now)) < HOUR_SECONDS).collect()

@@ -42,10 +42,6 @@ use crate::damage::{self, Damage};
 use crate::loops::received_databases::{Incoming, ReceivedDatabases};
 use crate::loops::snapshots::of_committed;
 
-/// Repairs within an hour. Damage that returns so often has a cause that no repair removes, and each
-/// costs a peer a transfer. Beyond it the start fails.
-const REPAIRS_PER_HOUR_MAX: usize = 3;
-
 /// Makes the next start repair the database, although it may find no damage itself.
 ///
 /// # Errors
@@ -119,12 +115,7 @@ impl Repair<'_> {
             "the database is damaged; trying to repair it from a peer"
         );
         let files = self.files();
-        let recent = files.recent_repairs(SystemTime::now()).len();
-        if recent >= REPAIRS_PER_HOUR_MAX {
-            return Err(format!(
-                "the database was already repaired {recent} times within an hour; check the disk and the memory of this machine"
-            ));
-        }
+        files.check_frequency()?;
         let snap_dir = self.config.storage.snap_dir();
         let snapshotter = Snapshotter::new(self.disk.clone(), &snap_dir);
         let mut log = Log::open(self.disk, self.config, &snapshotter)?;
