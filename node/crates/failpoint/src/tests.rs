@@ -100,7 +100,7 @@ fn every_failpoint_is_at_one_place_in_the_code_and_in_the_documentation() {
     }
     found.sort_unstable();
     assert_eq!(found, NAMES);
-    let documented = include_str!("../../../../docs/internals/failpoints.md");
+    let documented = include_str!("../README.md");
     for name in NAMES {
         assert!(documented.contains(&format!("| `{name}` |")), "{name}");
     }
