@@ -176,7 +176,6 @@ pub(crate) const CRATES: &[Crate] = &[
             "discovery",
             "explain",
             "failpoint",
-            "health",
             "jwt",
             "local",
             "migrate",

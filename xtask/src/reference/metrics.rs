@@ -60,8 +60,8 @@ const LABELS: &[(&str, &str)] = &[
 
 pub(super) fn page(source: &Source, interface: &Interface) -> Result<String> {
     let mut rows = BTreeMap::new();
-    // The benchmark has JSON keys with the same prefix, and `explain` reads metrics.
-    let writes = |file: &&File| !matches!(file.folder(), "bench" | "explain");
+    // The benchmark has JSON keys with the same prefix, and `explain` and `top` read metrics.
+    let writes = |file: &&File| !matches!(file.folder(), "bench" | "explain" | "top");
     for file in source.files.iter().filter(writes) {
         for (at, _) in file.text.match_indices("\"quorate_") {
             let (name, row) = row(file, at).map_err(|error| format!("{}: {error}", file.path))?;

@@ -62,9 +62,9 @@ mod tests {
 
     #[test]
     fn quantiles_are_those_of_the_values_since_the_earlier_reading() {
-        let buckets = |[one, three, all]: [f64; 3]| {
+        let buckets = |[up_to_1, up_to_3, all]: [f64; 3]| {
             let mut buckets = Buckets::default();
-            for (bound, count) in [("+Inf", all), ("1", one), ("3", three)] {
+            for (bound, count) in [("+Inf", all), ("1", up_to_1), ("3", up_to_3)] {
                 buckets.count(bound.parse().unwrap(), count);
             }
             buckets
