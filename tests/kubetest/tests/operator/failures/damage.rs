@@ -193,7 +193,7 @@ fn alter(cluster: &Cluster, member: &str, value: &str) {
 /// The operator's replacement is for members that cannot repair themselves.
 fn without_repair() -> Value {
     let mut wanted = spec(3);
-    wanted["podTemplate"] = json!({"env": [{"name": "ETCD_AUTO_REPAIR", "value": "false"}]});
+    wanted["options"]["extraArgs"] = json!(["--auto-repair=false"]);
     wanted
 }
 
