@@ -100,7 +100,7 @@ fn a_lease_checkpoint_survives_a_restart_with_its_feature_gate() {
         let gates = format!("--feature-gates=LeaseCheckpoint={gate},LeaseCheckpointPersist={gate}");
         // A step of the clock counts as a pause beyond three heartbeats.
         let spec = Spec::of(Kind::Quorate, 1).flag(&gates);
-        let spec = spec.flag("--heartbeat-interval=5000").flag("--election-timeout=50000");
+        let spec = spec.flag("--heartbeat-interval=2000").flag("--election-timeout=10000");
         let Some(mut cluster) = Cluster::prepare(&spec) else {
             return report_skipped_test("lease_checkpoint", MISSING);
         };
@@ -122,7 +122,7 @@ fn a_lease_checkpoint_survives_a_restart_with_its_feature_gate() {
         let before = applied();
         let mut offset = 0;
         eventually("the shorter TTL", Duration::from_secs(60), || {
-            offset += 14;
+            offset += 5;
             clock.set(offset);
             match left() {
                 seconds if seconds < LEFT => Ok(()),
@@ -138,7 +138,8 @@ fn a_lease_checkpoint_survives_a_restart_with_its_feature_gate() {
         }
         cluster.members[0].kill();
         cluster.members[0].start();
-        let left = left();
+        // A new leader extends each lease by the election timeout.
+        let left = left() - 10;
         if gate {
             assert!((1..=LEFT).contains(&left), "{left} s");
         } else {

@@ -289,6 +289,8 @@ impl World {
     fn configure(&mut self, index: usize) {
         let member = &mut self.cluster.members[index];
         self.network.attach(member);
+        // Otherwise the speed of the machine decides which calls reach their check. etcd ignores it.
+        member.env.push(("ETCD_AUTO_WITHDRAW".into(), "false".into()));
         let secure = format!("127.0.0.1:{}", ports::free());
         for flag in &mut member.flags {
             if flag.starts_with("--listen-client-urls=") {

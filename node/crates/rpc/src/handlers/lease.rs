@@ -164,14 +164,15 @@ async fn renew(
 ) -> Result<pb::LeaseKeepAliveResponse, Status> {
     let member = &context.member;
     let raft_client = &context.raft_client;
+    // Such a member cannot catch up. Like every follower that lags, it uses the users that it has.
+    let lags = member.health.service().is_withdrawn() && member.progress.leader() != 0;
     if member.progress.leader() == 0 {
         // For the error `no leader`, at which clients with `hasleader` give their leases up.
         let deadline = Instant::now() + member.config.raft.request_timeout();
         let leader = member.wait_leader(deadline).await;
         leader.map_err(|_| admission::no_leader(context))?;
     }
-    // One that has withdrawn cannot catch up. Like every follower that lags, it uses the users that it has.
-    if !member.health.service().is_withdrawn() {
+    if !lags {
         member.catch_up(raft_client).await?;
     }
     // As in etcd, the header is taken before the renewal.

@@ -43,7 +43,7 @@ pub(super) async fn run(member: Arc<Member>, raft_client: Arc<RaftClient>) {
             }
         }
         if monitor.begins_read() {
-            read.set(read_until_served(&member, &raft_client).fuse());
+            read.set(read_until_served(&raft_client).fuse());
         }
         let is_slower = monitor.is_slower_than_peers(member.progress.is_leader());
         member.health.set_progress(monitor.findings(), monitor.service(), is_slower);
@@ -70,8 +70,8 @@ fn sample(member: &Member, status: &mut Arc<raftnode::Status>) -> Sample {
     }
 }
 
-async fn read_until_served(member: &Member, raft_client: &RaftClient) {
-    while member.read_and_catch_up(raft_client).await.is_err() {
+async fn read_until_served(raft_client: &RaftClient) {
+    while raft_client.linearizable_read().await.is_err() {
         tokio::time::sleep(READ_RETRY_PAUSE).await;
     }
 }

@@ -272,19 +272,9 @@ impl Member {
         let leader = self.progress.leader();
         let leaders = self.progress.leader_changes();
         if leader == 0 || self.caught_up_with.load(Ordering::Acquire) < leaders {
-            self.read_and_catch_up(raft_client).await?;
+            raft_client.linearizable_read().await?;
+            self.caught_up_with.fetch_max(leaders, Ordering::Release);
         }
-        Ok(())
-    }
-
-    /// A linearizable read that also counts for [`Member::catch_up`].
-    pub(crate) async fn read_and_catch_up(
-        &self,
-        raft_client: &RaftClient,
-    ) -> Result<(), api::Error> {
-        let leaders = self.progress.leader_changes();
-        raft_client.linearizable_read().await?;
-        self.caught_up_with.fetch_max(leaders, Ordering::Release);
         Ok(())
     }
 

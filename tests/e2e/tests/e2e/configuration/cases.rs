@@ -203,8 +203,16 @@ fn saved(settings: &Settings) -> Vec<(&'static str, Vec<u8>)> {
 }
 
 /// Flags that only Quorate has, so there is nothing to compare.
-const OWN_FLAGS: &[&str] =
-    &["auto-defrag", "hold-cluster-version", "index-cache-min-bytes", "usage"];
+const OWN_FLAGS: &[&str] = &[
+    "auto-defrag",
+    "auto-repair",
+    "auto-withdraw",
+    "hold-cluster-version",
+    "index-cache-min-bytes",
+    "repair-diverged",
+    "scrub-interval",
+    "usage",
+];
 
 /// The flags in the help of either program, with the types of their defaults.
 fn flags() -> BTreeMap<String, Type> {
