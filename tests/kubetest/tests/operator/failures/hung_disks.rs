@@ -107,5 +107,5 @@ fn in_an_outage_of_the_storage_nothing_restarts_and_clients_still_read() {
         disks.delay(member, 0);
     }
     cluster
-        .until("a restart", STEP, |object| object["status"]["operation"]["kind"] == "RollMember");
+        .until("a restart", STEP, |object| object["status"]["operation"]["type"] == "RollMember");
 }
