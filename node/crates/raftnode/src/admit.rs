@@ -93,11 +93,11 @@ pub enum Refusal {
         "entry {index} of {from} has term {theirs}, but it is committed with term {ours} on this member: one of the two logs is damaged"
     )]
     Conflict { from: MemberId, index: u64, theirs: u64, ours: u64 },
-    /// A heartbeat with a commit index after the end of the log, from a member that is not the
+    /// A heartbeat with a commit index after the end of the log, from another member than the
     /// known leader.
     #[error("heartbeat with commit index {commit}, but the log ends at {last_index}")]
     CommitBeyondLog { commit: u64, last_index: u64 },
-    /// The same from the known leader: the disk has lost acknowledged entries.
+    /// The same from the known leader, or while none is known: the disk has lost acknowledged entries.
     #[error(
         "the leader has committed {commit}, which this member acknowledged, but the log ends at {last_index}"
     )]
@@ -379,7 +379,9 @@ fn heartbeat(message: &Message, raft: &Raft<Log>) -> Result<(), Refusal> {
     }
     let commit = message.commit;
     // The leader sends at most the index that this member has acknowledged to it in this term.
-    if message.term == raft.term && message.from == raft.leader_id {
+    // After a start no leader is known, and an idle one sends nothing but these heartbeats.
+    let is_known_leader = message.term == raft.term && message.from == raft.leader_id;
+    if is_known_leader || raft.leader_id == raft::INVALID_ID {
         Err(Refusal::LostEntries { commit, last_index })
     } else {
         Err(Refusal::CommitBeyondLog { commit, last_index })

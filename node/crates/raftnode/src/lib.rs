@@ -151,7 +151,7 @@ pub enum Error {
     },
     /// The WAL lost entries that were committed.
     #[error(
-        "the WAL ends at {last_index}, but {committed} was committed and the database has applied {applied}: the WAL has lost entries; remove this member from the cluster and add it again with an empty data directory"
+        "the WAL ends at {last_index}, but {committed} was committed and the database has applied {applied}: the WAL has lost entries; replace this member by running `quorate repair --force` with its settings"
     )]
     LogEndsEarly {
         last_index: u64,

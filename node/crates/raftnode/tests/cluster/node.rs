@@ -643,15 +643,10 @@ fn the_loss_of_acknowledged_entries_stops_the_member() {
     disk.machine = crate::harness::Machine::default();
     disk.hard_state.commit = 5;
     cluster.restart(2);
-    cluster.put(1, "more=1"); // with an append, the member learns who the leader is
+    // Nothing is written, so the first message of the leader is a heartbeat.
     cluster.tick(1, 1);
-    let stopped = cluster.node(2).stopped.clone();
-    // Either the append restored the entries first, or the heartbeat proved the loss.
-    if let Some(stop) = stopped {
-        assert!(matches!(stop, Stop::LostEntries { last_index: 5, .. }), "{stop}");
-    } else {
-        assert_eq!(cluster.node(2).machine.keys.len(), 4);
-    }
+    let stopped = &cluster.node(2).stopped;
+    assert!(matches!(stopped, Some(Stop::LostEntries { last_index: 5, .. })), "{stopped:?}");
 
     let mut cluster = three();
     let last = cluster.node(2).raft.status().last_index;
