@@ -117,10 +117,20 @@ impl<'a> Repair<'a> {
         let cluster = runtime.block_on(Cluster::find(flags, self.settings, &self.known_peers()))?;
         let mut progressed = Instant::now();
         let mut reported = progressed;
+        let mut has_acted = false;
         loop {
             let reason = match runtime.block_on(self.turn(&cluster))? {
+                // A record that was forgotten long ago looks like an interruption after the last step.
+                Turn::Done if self.options.force && !has_acted => {
+                    show(
+                        "next",
+                        "this has only ended an earlier repair; to replace the member once more, repeat the command",
+                    );
+                    return Ok(());
+                }
                 Turn::Done => return Ok(()),
                 Turn::Progress => {
+                    has_acted = true;
                     progressed = Instant::now();
                     continue;
                 }

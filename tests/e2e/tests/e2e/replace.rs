@@ -64,8 +64,9 @@ fn a_damaged_log_is_replaced_although_the_command_is_killed_after_each_step() {
     if !is_voter() {
         kill_after_a_step(member, is_voter);
     }
-    let output = succeeds(&mut repair(member, &[]));
+    let output = succeeds(&mut repair(member, &["--force"]));
     assert!(output.contains("m0 is a voter") && output.contains("start the member"), "{output}");
+    assert!(output.contains("only ended an earlier repair"), "{output}");
 
     assert_ne!(new, old);
     assert_eq!(own().expect("it is a member")["ID"], new);

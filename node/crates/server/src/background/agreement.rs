@@ -63,7 +63,7 @@ pub(super) async fn compare_members(member: Arc<Member>, raft_client: Arc<RaftCl
         match found {
             Some(difference) if found == suspected => {
                 return member.lifecycle.fatal(format!(
-                    "this member has not followed a membership change: the other voters {difference}. It must not count other voters than they do. Give all members the same --max-learners (here {}); then remove this member, delete its data directory and add it again",
+                    "this member has not followed a membership change: the other voters {difference}. It must not count other voters than they do. Give all members the same --max-learners (here {}); then replace this member by running `quorate repair --force` with its settings",
                     member.config.cluster.max_learners
                 ));
             }

@@ -219,7 +219,7 @@ pub async fn initial_check(member: &Member) -> Result<()> {
     };
     if start == Start::Refused {
         bail!(
-            "{} found data inconsistency with peers: at revision {} the hash of this member is {}, but that of {} differs. Remove this member from the cluster, delete its data directory and add it again; if several members differ, find the one that does not agree with the majority first",
+            "{} found data inconsistency with peers: at revision {} the hash of this member is {}, but that of {} differs. Replace this member by running `quorate repair --force` with its settings; if several members differ, find the one that does not agree with the majority first",
             member.id,
             ours.revision,
             ours.hash,

@@ -36,7 +36,7 @@ pub enum Error {
     #[error("the members in {db} cannot be used: {error}. {remedy}")]
     Members { db: PathBuf, error: Box<membership::Error>, remedy: String },
     #[error(
-        "the database {file}, received from a leader, cannot be used: {reason}. It was not installed. If this member does not start because of it and the others have a quorum, remove the member from the cluster, delete its data directory and add it again"
+        "the database {file}, received from a leader, cannot be used: {reason}. It was not installed. If this member does not start because of it and the others have a quorum, replace it by running `quorate repair --force` with its settings"
     )]
     Received { file: PathBuf, reason: String },
     #[error(
@@ -91,7 +91,7 @@ impl Error {
 /// Returns what to do with a data directory from which this member cannot start. With
 /// `--force-new-cluster` there is no other member from which it could get the data again.
 pub(crate) fn replacement(config: &Config) -> String {
-    with_quorum(config, "remove this member, delete its data directory and add it again")
+    with_quorum(config, "replace this member by running `quorate repair --force` with its settings")
 }
 
 /// The same for a log that is damaged or lost.

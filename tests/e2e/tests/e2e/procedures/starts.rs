@@ -70,7 +70,7 @@ fn a_missing_database_directory_is_rebuilt_from_a_complete_log() {
     });
     let snap = remove_directory(&mut world);
     let log = world.failure(1);
-    assert!(log.contains("remove this member") && !snap.exists(), "{log}");
+    assert!(log.contains("quorate repair --force") && !snap.exists(), "{log}");
 }
 
 #[test]
