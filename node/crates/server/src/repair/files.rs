@@ -8,7 +8,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use platform::{Disk, OpenMode};
 
@@ -26,7 +26,7 @@ const RESERVE_BYTES: u64 = 256 << 20;
 /// costs a peer a transfer. Beyond it the start fails.
 const REPAIRS_PER_HOUR_MAX: usize = 3;
 
-const HOUR_SECONDS: u64 = 3600;
+const HOUR: Duration = Duration::from_secs(3600);
 
 /// The files of one member.
 pub(crate) struct Files<'a> {
@@ -79,7 +79,7 @@ impl<'a> Files<'a> {
     }
 
     pub(super) fn check_frequency(&self) -> Result<(), String> {
-        let recent = self.recent_repairs(SystemTime::now()).len();
+        let recent = self.repairs_within(HOUR, SystemTime::now()).len();
         if recent < REPAIRS_PER_HOUR_MAX {
             return Ok(());
         }
@@ -121,15 +121,15 @@ impl<'a> Files<'a> {
         let _ = self.disk.remove_file(&self.request_path());
     }
 
-    /// The times of the repairs within an hour of `now`.
-    fn recent_repairs(&self, now: SystemTime) -> Vec<u64> {
+    /// The times of the repairs near `now`. The file has the last one, and those of the hour before it.
+    pub(crate) fn repairs_within(&self, span: Duration, now: SystemTime) -> Vec<u64> {
         let content = self.read(&self.history_path()).unwrap_or_default();
         let times = content.lines().filter_map(|line| line.parse::<u64>().ok());
-        times.filter(|time| time.abs_diff(seconds(now)) < HOUR_SECONDS).collect()
+        times.filter(|time| time.abs_diff(seconds(now)) < span.as_secs()).collect()
     }
 
     pub(super) fn count_repair(&self, now: SystemTime) {
-        let times = self.recent_repairs(now).into_iter().chain([seconds(now)]);
+        let times = self.repairs_within(HOUR, now).into_iter().chain([seconds(now)]);
         let content: String = times.map(|time| format!("{time}\n")).collect();
         if let Err(error) = self.write(&self.history_path(), &content) {
             tracing::warn!(%error, "cannot record the time of the repair");
