@@ -326,13 +326,11 @@ fn container(
     }
 }
 
-/// A variable of the user replaces that of the operator.
+/// The user's variables cannot set flags, but a flag in `extraArgs` overrides that of the operator.
 fn variables(overrides: &PodTemplate) -> Vec<EnvVar> {
     let mut variables = overrides.env.clone();
-    if variables.iter().all(|variable| variable.name != REPAIR_DIVERGED) {
-        let value = Some("true".to_owned());
-        variables.push(EnvVar { name: REPAIR_DIVERGED.to_owned(), value, value_from: None });
-    }
+    let value = Some("true".to_owned());
+    variables.push(EnvVar { name: REPAIR_DIVERGED.to_owned(), value, value_from: None });
     variables
 }
 

@@ -115,6 +115,10 @@ impl SafetyCheck<'_> {
         members.iter().filter(|m| m.role == Role::Voter).collect()
     }
 
+    fn last_voters(&self) -> usize {
+        self.observed.members.iter().filter(|m| m.last_role == Some(Role::Voter)).count()
+    }
+
     fn healthy_voters(&self) -> usize {
         self.voters().iter().filter(|m| self.healthy(m)).count()
     }
@@ -208,6 +212,7 @@ impl SafetyCheck<'_> {
                 || self.recovers()
                 || matches!(action, Action::DeletePod { why: Why::VolumeGrows, .. })
                 || self.observed.recorded.cluster_id.is_none()
+                || matches!(action, Action::UpdateBudget { min_available: Some(min) } if *min as usize >= self.last_voters())
                 || matches!(
                     action,
                     Action::RecordOperation { operation, .. }
@@ -462,6 +467,8 @@ impl SafetyCheck<'_> {
                     why != Why::VolumeGrows || down || self.membership.is_some(),
                     "without a quorum, no running member is stopped for its volume",
                 )?;
+                let is_damaged = matches!(&object.probe, Probe::Answered(a) if a.errors.iter().any(|error| error.starts_with("Damaged:")));
+                require(down || !is_damaged, "a member that reports damage is not restarted")?;
                 if !self.is_healthy_voter(object) {
                     return require(
                         down || !serves,

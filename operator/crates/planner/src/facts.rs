@@ -283,6 +283,12 @@ pub(crate) fn fault(object: &MemberObject) -> Option<Fault> {
     Fault::of(&answer(object)?.errors, false)
 }
 
+/// It reports a damaged database, also after another fault.
+pub(crate) fn is_damaged(object: &MemberObject) -> bool {
+    let mut errors = answer(object).into_iter().flat_map(|answer| answer.errors.chunks(1));
+    errors.any(|error| Fault::of(error, false) == Some(Fault::Damaged))
+}
+
 pub(crate) fn has_disk_fault(object: &MemberObject) -> bool {
     matches!(fault(object), Some(Fault::Disk | Fault::SlowDisk))
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorum::{Fault, Health, MemberId, UnhealthyReason};
 
-use super::{Facts, answer, has_usable_volume, is_starting, is_terminating};
+use super::{Facts, answer, has_usable_volume, is_damaged, is_starting, is_terminating};
 use crate::{AlarmKind, Answer, ClusterMember, MemberObject, Pending, Pod, PodPhase, Probe};
 
 /// A Pod is deleted, created and started within this time, unless something is wrong.
@@ -131,10 +131,14 @@ impl<'a> Facts<'a> {
         self.member_of(object).is_some_and(|member| self.has_alarm(member.id, AlarmKind::Corrupt))
     }
 
-    /// Its data differ, and it serves them. A restart does not repair that and might destroy what
-    /// can still be read from it, so it is only replaced.
-    pub(crate) fn corrupt_and_serves(&self, object: &MemberObject) -> bool {
-        self.corrupt(object) && answer(object).is_some_and(|answer| answer.good_since_ms.is_some())
+    /// A restart would do harm, so it repairs itself or is replaced.
+    ///
+    /// If its data differ, a restart might destroy what can still be read from it. If it reports
+    /// damage, it has stayed because its repair cannot succeed: it would not start again, and the
+    /// quorum may need its vote.
+    pub(crate) fn must_not_restart(&self, object: &MemberObject) -> bool {
+        let serves = answer(object).is_some_and(|answer| answer.good_since_ms.is_some());
+        is_damaged(object) || self.corrupt(object) && serves
     }
 
     fn has_alarm(&self, id: MemberId, kind: AlarmKind) -> bool {

@@ -1,6 +1,6 @@
 //! Whether a failed member may be replaced, and the evidence that it will not recover by itself.
 
-use super::{Facts, PREPARING_MAX_MS, pod};
+use super::{Facts, PREPARING_MAX_MS, is_damaged, pod};
 use crate::{MemberObject, Pending, Pod, PodPhase, Replace, Volume, VolumePhase};
 
 /// This many released claims are also left by an ordinary scale-down.
@@ -67,7 +67,7 @@ impl<'a> Facts<'a> {
             let why = Replace::Ephemeral;
             return Replacement::Now { why };
         }
-        if why != Replace::Corrupt {
+        if !self.corrupt(object) {
             let Some(for_ms) = self.evident_ms(object) else {
                 return Replacement::No;
             };
@@ -99,7 +99,7 @@ impl<'a> Facts<'a> {
         let why = self.evidence(object)?;
         let replace_after_ms =
             self.policy.replace_failed_after_ms.unwrap_or(self.policy.operation_timeout_ms);
-        let at_once = why == Replace::Corrupt || why == Replace::VolumeLost;
+        let at_once = self.corrupt(object) || why == Replace::VolumeLost;
         let factor = match why {
             Replace::CrashLoop | Replace::NotPrepared => self.backoff_factor(object),
             _ => 1,
@@ -121,7 +121,8 @@ impl<'a> Facts<'a> {
 
     /// Evidence that an unhealthy member will not recover by itself.
     fn evidence(&self, object: &MemberObject) -> Option<Replace> {
-        if self.corrupt(object) {
+        // A member that repairs itself does not answer. Without the alarm writes go on, so it gets time.
+        if self.corrupt(object) || is_damaged(object) {
             return Some(Replace::Corrupt);
         }
         let started = self.member_of(object).is_some_and(|member| !member.name.is_empty());

@@ -460,7 +460,7 @@ impl<'a> Planner<'a> {
             return self.finish(Outcome::Preempted);
         }
         self.note_replacement(object);
-        if self.facts.corrupt_and_serves(object) {
+        if self.facts.must_not_restart(object) {
             return self.finish(Outcome::Preempted);
         }
         if !self.facts.outdated(object) {

@@ -341,7 +341,7 @@ impl Planner<'_> {
             .filter(|voter| {
                 !is_terminating(voter) && pod(voter).is_some_and(|pod| !pod.node_silent)
             })
-            .filter(|voter| !self.facts.corrupt_and_serves(voter) && !claim_deleted(voter))
+            .filter(|voter| !self.facts.must_not_restart(voter) && !claim_deleted(voter))
             .filter(|voter| self.facts.may_have(voter, &target.revision))
             .collect();
         outdated.sort_by_key(|voter| {

@@ -174,6 +174,15 @@ impl<'a> Planner<'a> {
             _ => self.note(why_no_quorum(&self.facts)),
         }
         self.overdue();
+        // All Pods stay ready while nothing commits, and the sound ones serve reads and leases.
+        let voters = self.facts.last_voters().count();
+        if self.facts.policy.budget
+            && voters > 2
+            && self.waiting.contains(&WaitingOn::NothingCommits)
+            && let Next::Act(action) = self.set_budget(u32::try_from(voters).ok())
+        {
+            return Next::Act(action);
+        }
         Next::Wait
     }
 }

@@ -130,7 +130,8 @@ impl Planner<'_> {
 
     /// By the rules of a restart. Notes the reason if a healthy voter may not stop.
     fn may_stop(&mut self, voter: &MemberObject) -> bool {
-        if self.replaces_first() || self.facts.corrupt(voter) {
+        if self.replaces_first() || self.facts.corrupt(voter) || self.facts.must_not_restart(voter)
+        {
             return false;
         }
         match self.facts.member_of(voter) {

@@ -9,6 +9,7 @@ use crate::world::{MINUTE, World};
 
 const HANGS: &str = "DiskHangs: a write has not returned for 9 s; repair the disk";
 const CUT_OFF: &str = "CutOff: this member has no leader; check the network";
+const DAMAGED: &str = "Damaged: page 2 is damaged; make the other members healthy";
 const STALL: &str = "NothingCommits: no write has committed for 5 s; check the disks";
 
 fn answer(observed: &mut Observed, number: usize) -> &mut Answer {
@@ -114,6 +115,9 @@ fn an_outage_of_the_storage_is_no_lack_of_a_leader() {
     outdate(&mut observed);
     observed.membership = None;
     answer(&mut observed, 0).commit_stall = Some(STALL.to_owned());
+    let no_eviction = Action::UpdateBudget { min_available: Some(3) };
+    assert_eq!(checked_plan(&observed).action, Some(no_eviction));
+    observed.budget = Budget::Present(3);
     let plan = checked_plan(&observed);
     let (status, reason, message) = condition(&plan, ConditionKind::Available);
     assert_eq!((status, reason), (Truth::False, "NothingCommits"));
@@ -152,6 +156,32 @@ fn no_voter_is_evicted_while_the_pod_of_a_sick_one_is_ready() {
     let mut recovered = World::healthy(3).observe();
     recovered.budget = Budget::Present(3);
     assert_eq!(checked_plan(&recovered).action, budget(2));
+}
+
+#[test]
+fn a_damaged_voter_is_not_restarted_for_a_revision() {
+    let mut observed = World::healthy(3).observe();
+    outdate(&mut observed);
+    report(&mut observed, 2, HANGS);
+    let since_ms = observed.now_ms - MINUTE;
+    observed.members[1].probe = Probe::Silent { since_ms, failed_since_ms: since_ms };
+    pod(&mut observed, 1).node_silent = true;
+    assert!(checked_plan(&observed).action.is_some(), "a restart may help a disk");
+    answer(&mut observed, 2).errors.push(DAMAGED.to_owned());
+    assert_eq!(checked_plan(&observed).action, None);
+}
+
+#[test]
+fn a_member_that_stays_damaged_is_replaced_after_the_usual_time() {
+    let mut observed = World::healthy(3).observe();
+    report(&mut observed, 2, DAMAGED);
+    let plan = checked_plan(&observed);
+    let messages: Vec<_> = plan.waiting.iter().map(|wait| wait.message(&observed)).collect();
+    let due = "x-2, whose data is corrupt, will be replaced in 9m0s".to_owned();
+    assert!(plan.action.is_none() && messages.contains(&due), "{plan:?}");
+    observed.now_ms += 9 * MINUTE;
+    let action = checked_plan(&observed).action;
+    assert!(matches!(action, Some(Action::RecordOperation { .. })), "{action:?}");
 }
 
 #[test]
