@@ -50,6 +50,7 @@ const LIMITS: &[(&str, &[u64])] = &[
     ("mvcc::HASH_STEP_RECORDS", &[4, 32]),
     ("mvcc::QUEUE_BYTES_MAX", &[1 << 10, 16 << 10]),
     ("mvcc::SYNC_STEP_RECORDS", &[8, 64]),
+    ("rpc::LARGE_READ_BYTES", &[64, 4 << 10]),
     ("rpc::READ_INLINE_BYTES_MAX", &[256, 16 << 10]),
     ("server::COMPARED_BYTES_MAX", &[0, 128 << 10]),
     ("server::ENTRIES_PER_PUBLISH", &[1, 10]),

@@ -14,6 +14,7 @@ use tls::Remote;
 use crate::client_usage::{Caller, Chosen, Listed, ThreadUsage};
 use crate::cold_reads::ColdReads;
 use crate::config::Config;
+use crate::read_turns::ReadTurns;
 use crate::relay::Due;
 use crate::shared::Shared;
 
@@ -26,6 +27,7 @@ pub struct Context {
     /// The watch streams of this runtime that must be woken.
     pub(crate) due_streams: Due,
     pub(crate) cold_reads: ColdReads,
+    pub(crate) read_turns: ReadTurns,
     usage: ThreadUsage,
 }
 
@@ -68,6 +70,7 @@ impl Context {
             shared,
             due_streams: Due::default(),
             cold_reads: ColdReads::default(),
+            read_turns: ReadTurns::default(),
             usage,
         }
     }

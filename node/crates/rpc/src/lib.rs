@@ -18,7 +18,7 @@
 //! - `backlog`, `footprint`, `connections`, `delivery`, `unread`, `memory`, `intake`, `arrival`: the
 //!   file descriptors, the memory and the time that clients may use.
 //! - `locks`, `relay`: the queues of locks, and the watch streams that must be woken.
-//! - `cold_reads`: the threads for reads that wait for the disk.
+//! - `cold_reads`, `read_turns`: the threads for reads that wait for the disk, and the queue of lists.
 //! - `shared`: the list of all parts above that a member has once.
 //! - `context`, `stream`: what a handler works with: the member, the metadata of its call, and
 //!   streams of messages.
@@ -79,6 +79,7 @@ mod memory;
 mod metadata;
 mod method;
 mod methods;
+mod read_turns;
 mod relay;
 mod request_log;
 mod router;

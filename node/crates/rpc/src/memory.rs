@@ -471,6 +471,11 @@ impl ReadMeter {
         }
     }
 
+    /// The bytes that were counted.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.get()
+    }
+
     /// Whether the read has ended because other clients hold too much.
     pub(crate) fn lacks_room(&self) -> bool {
         self.lacks_room.get()

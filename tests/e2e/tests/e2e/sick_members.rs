@@ -231,6 +231,12 @@ fn while_all_disks_hang_no_member_withdraws_and_reads_and_leases_go_on() {
         assert_eq!(renew(member, lease).expect("a renewal"), 300);
         assert!(!has_ever_withdrawn(member), "{}", member.log_text());
     }
+    // A request whose client gives up is in the percentiles.
+    let member = &cluster.members[0];
+    assert!(!member.etcdctl().run(&["del", "none", "--command-timeout=1s"]).status.success());
+    let failed =
+        r#"etcd_server_request_duration_seconds_count{success="false",type="DeleteRange"}"#;
+    wait_for_metric(member, failed, 1.0);
     delays.iter().for_each(|delay| delay.set(Duration::ZERO));
     load.finish();
     for member in &cluster.members {

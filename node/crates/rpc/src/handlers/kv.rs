@@ -24,6 +24,7 @@ use crate::config::Config;
 use crate::context::Context;
 use crate::limits::{Limit, LimitCounts};
 use crate::memory::{self, Held, Line, Memory, ReadMeter};
+use crate::read_turns::ReadTurn;
 use crate::status::Status;
 
 /// Reads with a larger result run on another thread, so that other clients and health checks do not
@@ -78,10 +79,7 @@ async fn counted_range(
     let began = Instant::now();
     let timed = TimedRange::new(&context.member, request, began);
     let result = read_range_from(context, credentials, request, may_list, began).await;
-    let took = began.elapsed();
-    let stats = &context.member.stats;
-    stats.count_request("Range", result.is_ok(), took);
-    timed.end(took, &result);
+    timed.end(&result);
     result
 }
 
@@ -125,9 +123,11 @@ async fn read_permitted(
     request: &pb::RangeRequest,
     may_list: bool,
 ) -> Result<Result<Ranged, mvcc::Error>, api::Error> {
+    let has_several_keys = !request.range_end.is_empty();
+    let turn = if has_several_keys { Some(context.read_turns.wait().await) } else { None };
     let state = context.member.state.get();
     let memory = &context.shared.memory;
-    let is_cold = match without_disk(|| short_read(memory, &state.mvcc, request)) {
+    let is_cold = match without_disk(|| short_read(memory, turn, &state.mvcc, request)) {
         None => true,
         Some(Err(mvcc::Error::TooLarge)) => {
             mark!("large range moves to another thread");
@@ -149,14 +149,30 @@ async fn read_permitted(
 
 fn short_read(
     memory: &Memory,
+    turn: Option<ReadTurn>,
     mvcc: &Mvcc,
     request: &pb::RangeRequest,
 ) -> Result<pb::RangeResponse, mvcc::Error> {
     if request.range_end.is_empty() && memory.has_room(Line::Reads) {
         return mvcc::range_request(mvcc, request);
     }
-    let meter = &ReadMeter::short(memory, READ_INLINE_BYTES_MAX.size());
-    mvcc::range_request(&MeteredView { view: mvcc, meter }, request)
+    on_this_thread(memory, turn, |meter| {
+        mvcc::range_request(&MeteredView { view: mvcc, meter }, request)
+    })
+}
+
+/// Runs a read that fails when it becomes too large for a serving thread.
+fn on_this_thread<T>(
+    memory: &Memory,
+    turn: Option<ReadTurn>,
+    read: impl FnOnce(&ReadMeter) -> T,
+) -> T {
+    let meter = ReadMeter::short(memory, READ_INLINE_BYTES_MAX.size());
+    let result = read(&meter);
+    if let Some(turn) = turn {
+        turn.end(meter.bytes());
+    }
+    result
 }
 
 /// Runs a long read, or one that has found a cold page. It ends early if the caller is dropped, because
@@ -165,7 +181,7 @@ fn short_read(
 /// While clients hold much memory, reads wait without a result, and then run one at a time.
 async fn on_another_thread<T: Send + 'static>(
     context: &Context,
-    is_cold: bool,
+    mut is_cold: bool,
     read: impl Fn(&ReadMeter) -> Result<T, mvcc::Error> + Send + Sync + 'static,
 ) -> Result<Result<T, mvcc::Error>, api::Error> {
     let memory = &context.shared.memory;
@@ -178,10 +194,15 @@ async fn on_another_thread<T: Send + 'static>(
         let read = read.clone();
         // The meter returns too, so that the result counts until the caller encodes it.
         let read = move || (read(&meter), meter);
-        let (result, meter) = if is_cold {
-            context.cold_reads.run(read).await?
+        let done = if is_cold {
+            Some(context.cold_reads.run(read).await?)
         } else {
-            spawn_blocking(read).await.map_err(|_| api::Error::Stopped)?
+            // A cold page may come later, and reads that wait for one must not fill the pool.
+            spawn_blocking(|| without_disk(read)).await.map_err(|_| api::Error::Stopped)?
+        };
+        let Some((result, meter)) = done else {
+            is_cold = true;
+            continue;
         };
         if !meter.lacks_room() {
             return Ok(result);
@@ -351,10 +372,13 @@ async fn read_only_txn(
         };
         return Box::pin(on_another_thread(context, false, read)).await;
     }
+    let turn = if visited_keys > 0 { Some(context.read_turns.wait().await) } else { None };
     let result = without_disk(|| {
-        mvcc.read_pinned(|view| {
-            let meter = &ReadMeter::short(&context.shared.memory, READ_INLINE_BYTES_MAX.size());
-            apply::read_only_txn(&MeteredView { view, meter }, &request)
+        on_this_thread(&context.shared.memory, turn, |meter| {
+            mvcc.read_pinned(|view| {
+                meter.restart();
+                apply::read_only_txn(&MeteredView { view, meter }, &request)
+            })
         })
     });
     let is_cold = match result {

@@ -181,11 +181,11 @@ impl Member {
         })
     }
 
-    /// Waits for the reply, and records its duration.
+    /// Waits for the reply, and records its duration, also if the client gives up first.
     async fn timed(&self, request_type: &str, reply: impl Future<Output = Reply>) -> Reply {
-        let began = Instant::now();
+        let mut timer = self.stats.time_request(request_type);
         let reply = reply.await;
-        self.stats.count_request(request_type, was_applied(&reply), began.elapsed());
+        timer.has_succeeded = was_applied(&reply);
         reply
     }
 

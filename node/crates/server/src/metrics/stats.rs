@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::etcdserverpb::AlarmMember;
 use apply::Response;
@@ -179,6 +179,21 @@ fn add(counter: &AtomicU64, by: u64) {
     }
 }
 
+/// Counts its request when it is dropped. During an outage most clients give up before the member does,
+/// and percentiles without their requests would look healthy.
+pub(crate) struct RequestTimer<'a> {
+    stats: &'a Stats,
+    request: &'a str,
+    began: Instant,
+    pub(crate) has_succeeded: bool,
+}
+
+impl Drop for RequestTimer<'_> {
+    fn drop(&mut self) {
+        self.stats.count_request(self.request, self.has_succeeded, self.began.elapsed());
+    }
+}
+
 impl Stats {
     /// Counts the leases that an applied entry granted or revoked.
     pub(crate) fn count_applied(&self, response: &Response) {
@@ -206,6 +221,11 @@ impl Stats {
     /// As in etcd, every applied request is a success, even if its response is an error.
     pub fn count_request(&self, request: &str, success: bool, took: Duration) {
         self.requests.observe(request, success, took);
+    }
+
+    /// Begins to measure a request.
+    pub(crate) fn time_request<'a>(&'a self, request: &'a str) -> RequestTimer<'a> {
+        RequestTimer { stats: self, request, began: Instant::now(), has_succeeded: false }
     }
 
     /// Counts an applied request of this type.

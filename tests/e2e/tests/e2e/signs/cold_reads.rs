@@ -48,6 +48,12 @@ fn throttle(group: &Cgroup, member: &Member, reads_per_second: Option<u32>) -> b
     group.set(&[("blkio.throttle.read_iops_device", &first), ("io.max", &second)])
 }
 
+fn evict(group: &Cgroup) -> bool {
+    // Version 2 returns an error if it has evicted less than this.
+    group.set(&[("memory.force_empty", "0"), ("memory.reclaim", "1G")])
+        || group.set(&[("memory.reclaim", "0")])
+}
+
 /// Reads one prefix in each way, on one connection. Each task returns the pairs that it has received.
 fn start_reads(
     channel: &Channel,
@@ -108,10 +114,7 @@ fn a_cold_read_delays_only_itself_and_is_named() {
     let create = pb::WatchCreateRequest { key, range_end, prev_kv: true, ..Default::default() };
     let events = runtime().block_on(watch(channel.clone(), create)).expect("a watch");
 
-    // Version 2 returns an error if it has evicted less than this.
-    let is_evicted = memory.set(&[("memory.force_empty", "0"), ("memory.reclaim", "1G")])
-        || memory.set(&[("memory.reclaim", "0")]);
-    if !is_evicted || !throttle(&disk, member, Some(2)) {
+    if !evict(&memory) || !throttle(&disk, member, Some(2)) {
         return report_skipped_test("cold_reads", NO_GROUP);
     }
     let reads = start_reads(&channel, events);
@@ -140,4 +143,21 @@ fn a_cold_read_delays_only_itself_and_is_named() {
         assert_eq!(whole.count(), KEYS, "{prefix}");
     }
     wait_for_end(member, "ColdReads");
+
+    // This list is too large for the serving thread before it comes to its first cold page.
+    let large = vec![b'v'; 1_200_000].into();
+    let first = pb::PutRequest { key: "range/".into(), value: large, ..Default::default() };
+    let revision = runtime().block_on(kv.put(first)).unwrap().into_inner().header.unwrap().revision;
+    member.etcdctl().ok(&["compaction", "--physical", &revision.to_string()]);
+    assert!(evict(&memory));
+    let first = pb::RangeRequest { key: "range/".into(), ..Default::default() };
+    runtime().block_on(kv.range(first)).expect("the member serves");
+    assert!(throttle(&disk, member, Some(2)));
+    let list = runtime().spawn(async move { kv.range(range("range")).await.unwrap().into_inner() });
+    eventually("ColdReads for a large list", PATIENCE, || {
+        let verdict = verdict(member);
+        if verdict.contains("ColdReads") { Ok(()) } else { Err(verdict) }
+    });
+    assert!(throttle(&disk, member, None));
+    assert_eq!(runtime().block_on(list).expect("the read succeeds").kvs.len(), KEYS + 1);
 }

@@ -12,7 +12,7 @@ use super::ranged::Ranged;
 const RANGE_PREFIX: &str = "read-only range ";
 
 /// A range that is being served. During a stall most clients give up before the member does, so a
-/// range that is dropped is logged too, as in etcd.
+/// range that is dropped is counted and logged too, as in etcd.
 pub(super) struct TimedRange<'a> {
     member: &'a Member,
     request: &'a pb::RangeRequest,
@@ -25,8 +25,10 @@ impl<'a> TimedRange<'a> {
         TimedRange { member, request, began, has_ended: false }
     }
 
-    pub(super) fn end(mut self, took: Duration, result: &Result<Ranged, api::Error>) {
+    pub(super) fn end(mut self, result: &Result<Ranged, api::Error>) {
         self.has_ended = true;
+        let took = self.began.elapsed();
+        self.member.stats.count_request("Range", result.is_ok(), took);
         self.member.note_read(RANGE_PREFIX, took, || {
             let result = match result {
                 Ok(ranged) => Ok(format!(
@@ -49,6 +51,7 @@ impl Drop for TimedRange<'_> {
                 (request_text::of_range(self.request), Err(error))
             };
             let took = self.began.elapsed();
+            self.member.stats.count_request("Range", false, took);
             self.member.note_read(RANGE_PREFIX, took, describe);
         }
     }
