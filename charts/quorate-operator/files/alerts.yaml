@@ -192,7 +192,7 @@ groups:
             {{- if eq $labels.cause "Repaired" }} check the disk and the memory of this machine, then delete that file.
             {{- else if eq $labels.cause "PacketLoss" }} check the links, the MTU and the firewall between the members.
             {{- else if eq $labels.cause "CpuThrottled" }} raise or remove the CPU limit of the member, or reduce its load.
-            {{- else if eq $labels.cause "FilesUsedUp" }} find the client that leaks connections with `quorate top`, or raise the limit of open files.
+            {{- else if eq $labels.cause "FilesUsedUp" }} find the client that leaks connections with `ss -tn` at the member, or raise the limit of open files.
             {{- else if eq $labels.cause "ClockDiffers" }} synchronize the clocks of the machines.
             {{- else if eq $labels.cause "LogBlocked" }} check the program or the disk that receives the member's log.
             {{- else if eq $labels.cause "ColdReads" }} give the member enough memory for its database, or a faster disk.

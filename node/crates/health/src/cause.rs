@@ -56,7 +56,7 @@ causes! {
     Repaired, Warning, "check the disk and the memory of this machine, then delete that file";
     PacketLoss, Warning, "check the links, the MTU and the firewall between the members";
     CpuThrottled, Warning, "raise or remove the CPU limit of the member, or reduce its load";
-    FilesUsedUp, Warning, "find the client that leaks connections with `quorate top`, or raise the limit of open files";
+    FilesUsedUp, Warning, "find the client that leaks connections with `ss -tn` at the member, or raise the limit of open files";
     ClockDiffers, Warning, "synchronize the clocks of the machines";
     LogBlocked, Warning, "check the program or the disk that receives the member's log";
     ColdReads, Warning, "give the member enough memory for its database, or a faster disk";

@@ -86,7 +86,8 @@ impl Tree {
         }
         let room = self.bytes_max.saturating_sub(self.text.len());
         self.is_cut |= bytes.len() > room;
-        writeln!(self.text, ": \"{}\"", escape(&bytes[..bytes.len().min(room)]))
+        let text = escape(&bytes[..bytes.len().min(room)]).replace('"', "\\x22");
+        writeln!(self.text, ": \"{text}\"")
     }
 }
 

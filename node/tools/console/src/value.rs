@@ -39,7 +39,9 @@ pub(crate) fn describe(pair: &KeyValue, reveal: bool) -> Value {
         value["text"] = text(shown).into();
         value["hex"] = hex(shown).into();
         let parsed = parsed.filter(|_| shown.len() == pair.value.len());
+        // Deep nesting makes the indentation many times larger than the value.
         let pretty = parsed.map(|_| indented(&pair.value));
+        let pretty = pretty.filter(|text| text.len() <= TREE_BYTES_MAX);
         value["json"] = pretty.as_deref().map(text).into();
     }
     value

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use health::Cause;
 use quorum::{Answer, Health, Step, Verdict};
 
 use crate::format::{bytes, columns};
@@ -129,6 +130,12 @@ pub(crate) fn health(member: &Member, report: &Report) -> String {
         Health::Healthy => words.insert(0, "healthy".to_owned()),
         Health::Unhealthy(reason) if words.is_empty() => words.push(reason.to_string()),
         Health::Unhealthy(_) => {}
+    }
+    // The findings about these name no member.
+    for cause in [Cause::NoQuorum, Cause::NothingCommits] {
+        if member.answer.as_ref().is_some_and(|answer| answer.reports(cause)) {
+            words.push(cause.name().to_owned());
+        }
     }
     if member.answer.as_ref().is_some_and(|answer| answer.is_withdrawn()) {
         words.push("withdrawn".to_owned());

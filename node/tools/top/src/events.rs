@@ -14,6 +14,9 @@ const TOGETHER_MS: u64 = 2000;
 /// The findings about verdicts, whose begin and end are among the events of the members.
 const VERDICT_CODES: [&str; 3] = ["member_error", "member_warning", "nothing_commits"];
 
+/// The finding about a member that does not answer, and its causes.
+const SILENCES: [&str; 5] = ["member_unreachable", "Down", "Unreachable", "Unresponsive", "Frozen"];
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Events {
     /// Time, text and member. A member returns its events with every report, and loses them at a restart.
@@ -76,7 +79,7 @@ impl Events {
             if !is_complete {
                 // Without any answer, nothing is known to have ended.
                 findings.entry(key).or_insert(message);
-            } else if !findings.contains_key(&key) {
+            } else if !findings.contains_key(&key) && !is_replaced(&key, &findings) {
                 self.all.insert((unix_ms, format!("{} has ended", key.1), key.0));
             }
         }
@@ -100,6 +103,12 @@ impl Events {
         };
         groups.into_iter().rev().map(event).collect()
     }
+}
+
+/// Whether a member is still silent, and only the cause has another name.
+fn is_replaced(key: &(String, String), findings: &BTreeMap<(String, String), String>) -> bool {
+    let is_silence = |cause: &String| SILENCES.contains(&cause.as_str());
+    is_silence(&key.1) && findings.keys().any(|other| other.0 == key.0 && is_silence(&other.1))
 }
 
 fn is_event(finding: &Value) -> bool {
@@ -146,14 +155,20 @@ mod tests {
     #[test]
     fn the_outage_of_a_member_of_etcd_follows_from_the_reports() {
         let frozen = json!([{"member": "a", "cause": "Frozen", "message": "no answer"}]);
+        let down = json!([{"member": "a", "cause": "Down", "message": "refused"}]);
         let reports = [
             json!({"clusters": [{"leader": "a"}]}),
             json!({"clusters": [{"leader": "b"}], "findings": frozen}),
+            json!({"clusters": [{"leader": "b"}], "findings": down}),
             json!({"clusters": []}),
             json!({"clusters": [{"leader": "b"}]}),
         ];
-        let expected =
-            ["20000 m1: no answer", "20000 : the leader is m2", "40000 m1: Frozen has ended"];
+        let expected = [
+            "20000 m1: no answer",
+            "20000 : the leader is m2",
+            "30000 m1: refused",
+            "50000 m1: Down has ended",
+        ];
         assert_eq!(lines(&reports), expected);
     }
 }

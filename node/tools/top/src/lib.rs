@@ -112,13 +112,24 @@ pub fn main(arguments: &[String]) -> Result<()> {
 
 async fn run(flags: &Flags, session: Session) -> Result<()> {
     let is_live = live::has_terminal() && !flags.once && !flags.json;
-    let mut observed = observe(&session, flags.window).await?;
+    let observed = match observe(&session, flags.window).await {
+        Ok(observed) if is_live && observed.report.load.is_some() => {
+            return live::show(&session, flags, observed).await;
+        }
+        observed => observed,
+    };
+    // The health comes first, since the usage is late or missing during an outage.
+    let mut health = Health::default();
+    health.refresh(&session).await;
+    let health = health.to_json();
+    if !flags.json {
+        write(&health_text::render(&health, unix_ms(), flags.rows, false))?;
+    }
+    let mut observed = observed?;
     if observed.report.load.is_none() {
         let space = scan::ranges(&session, &mut progress).await;
         clear_progress();
         observed.report.space = Some(space?);
-    } else if is_live {
-        return live::show(&session, flags, observed).await;
     } else {
         // With another client that asks, a further scan may always be running.
         let waited = std::time::Instant::now();
@@ -134,16 +145,14 @@ async fn run(flags: &Flags, session: Session) -> Result<()> {
         }
         clear_progress();
     }
-    let mut health = Health::default();
-    health.refresh(&session).await;
-    print(flags, observed, health.to_json())
+    print(flags, observed, health)
 }
 
+/// Prints the usage; as JSON, together with the health.
 fn print(flags: &Flags, mut observed: Observed, health: Value) -> Result<()> {
     observed.sort(flags.sort);
     if !flags.json {
-        let health = health_text::render(&health, unix_ms(), flags.rows, false);
-        return write(&(health + &text::render(&observed, flags.rows, false)));
+        return write(&text::render(&observed, flags.rows, false));
     }
     let mut value = observed.to_json();
     value["health"] = health;
