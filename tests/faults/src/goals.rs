@@ -37,7 +37,7 @@ pub(crate) fn misses(scenario: &Scenario, figures: &Figures) -> Vec<String> {
         figures.sessions_lost(|member| scenario.goal == Goal::Unnoticed || must_serve(member));
     expect(lost == 0, format!("{lost} of {all} sessions ended at members that must keep them"));
     for (member, ends) in figures.stream_ends.iter().enumerate() {
-        let may_end = *ends == 0 || !must_serve(member);
+        let may_end = *ends == 0 || !must_serve(member) || scenario.goal == Goal::FollowersMayLeave;
         expect(may_end, format!("m{member} sent its clients away, although no member was better"));
     }
     if scenario.goal == Goal::LeasesStay {
@@ -131,7 +131,8 @@ mod tests {
             figures.sessions[0].has_ended = true;
             figures.leader_changes = 1;
         };
-        assert_eq!(count("loss", leaves), 0);
+        assert_eq!(count("cpu", leaves), 0);
+        assert_eq!(count("loss", |figures| figures.stream_ends[1] = 1), 0);
         assert_eq!(count("disk-slow-leader", leaves), 1, "its session must go on");
         assert_eq!(count("disk-slow-all", leaves), 3);
         assert_eq!(count("none", leaves), 3);

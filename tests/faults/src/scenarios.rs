@@ -77,6 +77,8 @@ pub(crate) enum Goal {
     NoWorse,
     /// No lease is revoked, although the clients give up their sessions.
     LeasesStay,
+    /// Each follower has a sick link, and may send its clients away while that link stalls.
+    FollowersMayLeave,
     /// Nothing more: the members cannot prevent all failures.
     Common,
 }
@@ -128,7 +130,7 @@ scenarios! {
     "closed-port", Fault::ClosedPort, Leader, Unnoticed, LOSS, "a firewall closes the leader's peer port";
     "mtu-leader", LARGE_LOST, Leader, Unnoticed, LOSS, "the leader's peer packets above 1000 bytes are lost";
     "mtu-follower", LARGE_LOST, Follower, Unnoticed, LOSS, "a follower's peer packets above 1000 bytes are lost";
-    "loss", SOME_LOST, Leader, Common, &["PacketLoss"], "20 % of the leader's peer packets are lost";
+    "loss", SOME_LOST, Leader, FollowersMayLeave, &["PacketLoss"], "20 % of the leader's peer packets are lost";
     "silent-drop", Fault::ConnectionsDie, All, Common, &["PacketLoss", "CutOff", "NoQuorum", "no_leader", "no_quorum"], "all peer connections die silently, and new ones work";
     "pause-leader", Fault::Paused, Leader, Common, &["Frozen"], "the leader's process is frozen";
     "pause-follower", Fault::Paused, Follower, Common, &["Frozen"], "a follower's process is frozen";
