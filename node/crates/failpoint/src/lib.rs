@@ -14,7 +14,7 @@
 //! to nothing. The unit tests of this crate compile the code without the feature, because the
 //! features of one crate apply to the tests of the whole workspace.
 //!
-//! `docs/internals/failpoints.md` lists the names. etcd has 11 more, which only its `integration`
+//! The README of this crate lists the names. etcd has 11 more, which only its `integration`
 //! tests use; these run etcd's server as a Go library, so they cannot run with Quorate. bbolt's own
 //! failpoints are not part of an etcd build.
 //!
