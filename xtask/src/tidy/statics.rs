@@ -17,6 +17,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("metadata.rs", "NONE"),
     ("methods.rs", "METHODS"),
     ("methods.rs", "RULES"),
+    ("read_turns.rs", "LARGE_READ_BYTES"),
     // A task-local value that exists only while one request arrives.
     ("memory/waiting.rs", "WAS_PAUSED"),
     // A thread's buffer for reads, whose content is not used after the poll that has filled it.

@@ -233,7 +233,12 @@ mod tests {
                 endpoint: endpoint.to_owned(),
                 answer: Err(failure.reason()),
             });
-            access.unanswered.push(Unanswered { failure, glimpse: None, silence: None });
+            access.unanswered.push(Unanswered {
+                failure,
+                glimpse: None,
+                silence: None,
+                late_metrics: None,
+            });
         }
         let mut report = report(&observed);
         amend(&mut report, access);

@@ -18,8 +18,7 @@ pub(crate) async fn poll_once(target: Target) -> (Vec<PolledEndpoint>, Access) {
     let lacks_root = tokio::time::timeout(timeout, lacks_root(&session));
     let ((endpoints, mut access), lacks_root) = tokio::join!(query(&session, timeout), lacks_root);
     access.lacks_root = lacks_root.unwrap_or(false);
-    poll::wait_for_glimpses(&mut access.unanswered, &session.target, timeout.saturating_mul(2))
-        .await;
+    poll::wait_for_glimpses(&mut access.unanswered, timeout.saturating_mul(2)).await;
     (endpoints, access)
 }
 

@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use client::{Error, Page};
+use client::Error;
 use connect::{Cause, Failure, Target, within};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, Shared, join_all};
 use tokio::task::JoinSet;
 use usage::text::printable;
 
@@ -28,7 +30,11 @@ pub struct Unanswered {
     /// From its metrics, which need no user.
     pub(crate) glimpse: Option<Glimpse>,
     pub(crate) silence: Option<Silence>,
+    /// The request for its metrics, if that is still open.
+    pub(crate) late_metrics: Option<MetricsRequest>,
 }
+
+type MetricsRequest = Shared<BoxFuture<'static, Option<String>>>;
 
 /// Queries the given endpoints, then the client URLs of listed members that have not answered yet.
 /// `unanswered` receives the details of the errors.
@@ -100,27 +106,17 @@ async fn check_frozen(
 }
 
 /// A member that lacks CPU time names that in its metrics, but needs longer for them. A single report
-/// can wait, since the process is known to run.
-pub(crate) async fn wait_for_glimpses(
-    unanswered: &mut [Unanswered],
-    target: &Target,
-    time: Duration,
-) {
-    let mut reads = JoinSet::new();
-    for (index, error) in unanswered.iter().enumerate() {
-        if error.silence == Some(Silence::Unresponsive) && error.glimpse.is_none() {
-            let endpoint = error.failure.endpoint.clone();
-            let security = target.security.clone();
-            reads.spawn(tokio::time::timeout(time, async move {
-                (index, client::metrics(&endpoint, &security).await)
-            }));
+/// can wait, since the process is known to run. A new request would queue behind the first.
+pub(crate) async fn wait_for_glimpses(unanswered: &mut [Unanswered], time: Duration) {
+    let wait = async |error: &mut Unanswered| {
+        if error.silence == Some(Silence::Unresponsive)
+            && let Some(request) = error.late_metrics.take()
+            && let Ok(Some(page)) = tokio::time::timeout(time, request).await
+        {
+            error.glimpse = Glimpse::of(&page);
         }
-    }
-    while let Some(read) = reads.join_next().await {
-        if let Ok(Ok((index, Ok(page)))) = read {
-            unanswered[index].glimpse = Glimpse::of(&page.body);
-        }
-    }
+    };
+    join_all(unanswered.iter_mut().map(wait)).await;
 }
 
 fn answers(polled: &[PolledEndpoint]) -> impl Iterator<Item = &Answer> {
@@ -165,23 +161,23 @@ pub async fn poll(
     target: &Target,
     timeout: Duration,
 ) -> Result<Answer, Unanswered> {
-    let metrics = tokio::time::timeout(timeout, client::metrics(endpoint, &target.security));
+    let request = request_metrics(endpoint.to_owned(), target.security.clone()).boxed().shared();
+    let metrics = tokio::time::timeout(timeout, request.clone());
     let late_after = timeout.min(target.dial_timeout) / 2;
     let answer =
         silence::with_probe(endpoint, late_after, within(timeout, calls(endpoint, target)));
     let ((answer, is_accepted), metrics) = tokio::join!(answer, metrics);
     let mut answer = answer.map_err(|error| {
         let mut failure = target.failure(endpoint, &error);
-        let page = metrics.as_ref().ok().and_then(|page| page.as_ref().ok());
-        let glimpse = page.and_then(|page| Glimpse::of(&page.body));
+        let glimpse = metrics.as_ref().ok().and_then(|page| Glimpse::of(page.as_ref()?));
         // A member checks a new token only after it has applied the login.
         if failure.cause == Cause::Timeout && glimpse.is_some() && target.sends_token_to(endpoint) {
             failure.seen += "; it serves its metrics, but may be too far behind to know the login";
         }
         let silence = Silence::of(failure.cause, is_accepted, glimpse.is_some());
-        Unanswered { failure, glimpse, silence }
+        Unanswered { failure, glimpse, silence, late_metrics: metrics.is_err().then_some(request) }
     })?;
-    if let Ok(Ok(Page { body: metrics, .. })) = metrics
+    if let Ok(Some(metrics)) = metrics
         && answer.is_source_of(&metrics)
     {
         answer.program = program(&metrics);
@@ -203,6 +199,10 @@ pub async fn poll(
         answer.largest_prefixes = tokio::time::timeout(timeout, largest).await.ok().flatten();
     }
     Ok(answer)
+}
+
+async fn request_metrics(endpoint: String, security: client::Security) -> Option<String> {
+    Some(client::metrics(&endpoint, &security).await.ok()?.body)
 }
 
 /// `None` without the role `root`, and until the member has scanned its database.

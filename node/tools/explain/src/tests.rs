@@ -287,7 +287,12 @@ fn without_a_login_the_metrics_name_the_cause() {
         quorate_health_finding{cause=\"DiskHangs\"} 1\nquorate_health_finding{cause=\"CutOff\"} 0\n";
     let denied = client::Error::Status { code: 3, text: api::Error::UserEmpty.to_string() };
     let failure = connect::Failure::new("10.0.0.3:2379", &denied);
-    let unanswered = vec![Unanswered { failure, glimpse: Glimpse::of(metrics), silence: None }];
+    let unanswered = vec![Unanswered {
+        failure,
+        glimpse: Glimpse::of(metrics),
+        silence: None,
+        late_metrics: None,
+    }];
     let mut report = report(&observed(vec![dead(C)]));
     access::amend(&mut report, Access { unanswered, ..Access::default() });
     assert_eq!(causes(&report), [("member_error", "DiskHangs"), ("user_required", "")]);

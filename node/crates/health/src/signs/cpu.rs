@@ -1,11 +1,14 @@
 //! [`Cause::CpuThrottled`](crate::Cause::CpuThrottled), from the counters of a control group.
 
-use super::window::Window;
+use std::time::Duration;
+
+use super::INTERVAL;
+use super::window::{SAMPLES, Window};
 
 /// A sample counts if the limit was reached in this share of its periods,
 const THROTTLED_PERCENT_MIN: u64 = 25;
 
-/// and has stopped the member for this long. A short stop at the end of a period delays no client.
+/// and has stopped the member for this long in each interval. A short stop at the end of a period delays no client.
 const STOPPED_MS_MIN: u64 = 200;
 
 /// The counters in the file `cpu.stat`.
@@ -42,16 +45,21 @@ pub struct Cpu {
 }
 
 impl Cpu {
-    /// Processes the next sample.
-    pub fn sample(&mut self, now: Throttling) -> Option<String> {
+    /// Processes the next sample, which covers `span`. A member that is throttled takes its samples late,
+    /// so a long one counts for each of its intervals.
+    pub fn sample(&mut self, now: Throttling, span: Duration) -> Option<String> {
         let last = self.last.replace(now)?;
         let added = Throttling {
             periods: now.periods.saturating_sub(last.periods),
             throttled_periods: now.throttled_periods.saturating_sub(last.throttled_periods),
             stopped_ms: now.stopped_ms.saturating_sub(last.stopped_ms),
         };
+        let intervals = (span.div_duration_f64(INTERVAL).round() as u64).max(1);
         let is_bad = added.throttled_periods * 100 >= added.periods * THROTTLED_PERCENT_MIN
-            && added.stopped_ms >= STOPPED_MS_MIN;
+            && added.stopped_ms / intervals >= STOPPED_MS_MIN;
+        for _ in 1..intervals.min(SAMPLES as u64) {
+            self.window.push(Throttling::default(), is_bad);
+        }
         self.window.push(added, is_bad).then(|| {
             let throttled: u64 = self.window.samples().map(|added| added.throttled_periods).sum();
             let periods: u64 = self.window.samples().map(|added| added.periods).sum();
@@ -74,7 +82,7 @@ mod tests {
             throttled_periods: throttled_periods * second,
             stopped_ms: stopped_ms * second,
         });
-        samples.fold(None, |_, sample| cpu.sample(sample))
+        samples.fold(None, |_, sample| cpu.sample(sample, INTERVAL))
     }
 
     #[test]
@@ -82,6 +90,17 @@ mod tests {
         let text = "the CPU limit has stopped this member in 45 of its last 50 periods";
         assert_eq!(judge(9, 800).as_deref(), Some(text));
         assert_eq!([judge(0, 0), judge(2, 800), judge(9, 50)], [None, None, None]);
+    }
+
+    #[test]
+    fn a_late_sample_counts_for_all_its_time() {
+        let judge = |seconds, stopped_ms| {
+            let mut cpu = Cpu::default();
+            cpu.sample(Throttling::default(), INTERVAL);
+            let counters = Throttling { periods: 30, throttled_periods: 30, stopped_ms };
+            cpu.sample(counters, Duration::from_secs(seconds)).is_some()
+        };
+        assert_eq!([judge(3, 2700), judge(1, 2700), judge(3, 300)], [true, false, false]);
     }
 
     #[test]

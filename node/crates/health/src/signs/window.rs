@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-const SAMPLES: usize = 5;
+pub(super) const SAMPLES: usize = 5;
 
 /// A sign begins when this many of the samples are bad, and ends when none is.
 const BAD_SAMPLES_MIN: usize = 3;

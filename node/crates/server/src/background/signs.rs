@@ -66,7 +66,7 @@ impl Signs {
         let (outputs, dropped_lines) = process::log_counters();
         let health = &member.health;
         health.set_sign(Cause::PacketLoss, self.judge_packets(member, &links));
-        health.set_sign(Cause::CpuThrottled, self.cgroups.sample());
+        health.set_sign(Cause::CpuThrottled, self.cgroups.sample(Instant::now()));
         health.set_sign(Cause::ClockDiffers, self.judge_clocks(member, &links));
         health.set_sign(Cause::LogBlocked, self.log.sample(&outputs, dropped_lines));
         health.set_sign(Cause::ColdReads, self.cold_reads.sample(DiskWaits { pages, longest }));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use health::signs::{Cpu, Throttling};
 
@@ -13,34 +14,45 @@ const SEARCH_PAUSE: u64 = 3;
 pub(super) struct Cgroups {
     root: PathBuf,
     samples: u64,
-    /// The files `cpu.stat` of the groups that have a limit.
-    limited: BTreeMap<PathBuf, Cpu>,
+    /// By the path of the file `cpu.stat`.
+    groups: BTreeMap<PathBuf, Group>,
+}
+
+struct Group {
+    cpu: Cpu,
+    read_at: Instant,
+    has_limit: bool,
 }
 
 impl Cgroups {
     /// `root` is the root directory.
     pub(super) fn new(root: &Path) -> Cgroups {
-        Cgroups { root: root.to_owned(), samples: 0, limited: BTreeMap::new() }
+        Cgroups { root: root.to_owned(), samples: 0, groups: BTreeMap::new() }
     }
 
     /// Takes the next sample, and returns the text for the innermost group that is throttled.
-    pub(super) fn sample(&mut self) -> Option<String> {
+    pub(super) fn sample(&mut self, now: Instant) -> Option<String> {
         let searches = self.samples.is_multiple_of(SEARCH_PAUSE);
         self.samples += 1;
-        let mut known = std::mem::take(&mut self.limited);
-        let found = searches.then(|| self.search()).flatten();
-        let mut files = found.unwrap_or_else(|| known.keys().cloned().collect());
-        files.sort_by_key(|file| file.components().count());
-        let mut text = None;
-        for file in files {
-            let counters = Throttling::parse(&fs::read_to_string(&file).unwrap_or_default());
-            if counters.periods > 0 {
-                let mut cpu = known.remove(&file).unwrap_or_default();
-                text = cpu.sample(counters).or(text);
-                self.limited.insert(file, cpu);
+        if let Some(files) = searches.then(|| self.search()).flatten() {
+            self.groups.retain(|file, _| files.contains(file));
+            for file in files {
+                let new = || Group { cpu: Cpu::default(), read_at: now, has_limit: false };
+                self.groups.entry(file).or_insert_with(new);
             }
         }
-        text
+        let mut texts = Vec::new();
+        for (file, group) in self.groups.iter_mut().filter(|(_, group)| searches || group.has_limit)
+        {
+            let Ok(content) = fs::read_to_string(file) else { continue };
+            let counters = Throttling::parse(&content);
+            group.has_limit = counters.periods > 0;
+            let span = now - std::mem::replace(&mut group.read_at, now);
+            texts.extend(
+                group.cpu.sample(counters, span).map(|text| (file.components().count(), text)),
+            );
+        }
+        texts.into_iter().max().map(|(_, text)| text)
     }
 
     /// The files of this process's group and of those above it, such as that of a Pod. In a container
@@ -83,14 +95,15 @@ mod tests {
             ("4:cpu,cpuacct:/docker/1f\n", "cpu", true),
         ] {
             let mut cgroups = Cgroups::new(&root);
-            assert_eq!(cgroups.sample(), None);
+            let began = Instant::now();
+            assert_eq!(cgroups.sample(began), None);
             write("proc/self/cgroup", groups);
             let text = (1..=6).fold(None, |_, second| {
                 let counters = format!(
                     "nr_periods {second}0\nnr_throttled {second}0\nthrottled_usec {second}000000\n"
                 );
                 write(&format!("sys/fs/cgroup/{limited}/cpu.stat"), &counters);
-                cgroups.sample()
+                cgroups.sample(began + health::signs::INTERVAL * second)
             });
             assert_eq!(text.is_some(), is_own, "{groups:?} with a limit of {limited}");
             fs::remove_dir_all(&root).unwrap();
