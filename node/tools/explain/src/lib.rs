@@ -144,7 +144,11 @@ fn create_report(target: Option<Target>, disks: Vec<observed::Disk>, json: bool)
     let (endpoints, access) = polled.unwrap_or_default();
     // Does not wait for a pending name resolution, which cannot be cancelled.
     runtime.shutdown_background();
-    let mut report = report::report(&observed::Observed { endpoints, disks });
+    let mut observed = observed::Observed { endpoints, disks };
+    if !json {
+        observed.make_printable();
+    }
+    let mut report = report::report(&observed);
     access::amend(&mut report, access);
     Ok(if json { json::render(&report) } else { text::render(&report) })
 }

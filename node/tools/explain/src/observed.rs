@@ -19,6 +19,28 @@ pub(crate) struct PolledEndpoint {
     pub(crate) answer: Result<Answer, String>,
 }
 
+impl Observed {
+    /// Escapes the control characters in what members have named, for a terminal. JSON has its own way.
+    pub(crate) fn make_printable(&mut self) {
+        let escape = |text: &mut String| *text = usage::text::printable(text);
+        let mut lists = Vec::new();
+        for answer in self.endpoints.iter_mut().flat_map(|polled| &mut polled.answer) {
+            escape(&mut answer.version);
+            escape(&mut answer.storage_version);
+            lists.push(&mut answer.members);
+        }
+        for disk in &mut self.disks {
+            if let Found::Stopped(stopped) = &mut disk.found {
+                lists.push(&mut stopped.members);
+            }
+        }
+        for member in lists.into_iter().flatten() {
+            escape(&mut member.name);
+            member.peer_urls.iter_mut().chain(&mut member.client_urls).for_each(escape);
+        }
+    }
+}
+
 /// The state of one member and its view of the cluster. An ID is zero if there is none.
 #[derive(Clone, Debug, Default)]
 pub struct Answer {

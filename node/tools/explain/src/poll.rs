@@ -10,7 +10,6 @@ use connect::{Cause, Failure, Target, within};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared, join_all};
 use tokio::task::JoinSet;
-use usage::text::printable;
 
 use crate::glimpse::{ACTIVE_PEERS, Glimpse, RECEIVED_BYTES, by_peer, gauge, series};
 use crate::observed::{Alarm, Answer, Listed, PolledEndpoint, Program};
@@ -184,7 +183,7 @@ pub async fn poll(
         answer.connected = Some(connected(&metrics));
         answer.received_bytes = by_peer(&metrics, RECEIVED_BYTES);
         if let Some((version, _)) = series(&metrics, "quorate_build_info", "version").next() {
-            answer.program_version = printable(version);
+            answer.program_version = usage::text::printable(version);
         }
         answer.holds_version = gauge(&metrics, "quorate_cluster_version_held") > 0;
         answer.history_full_seconds = gauge(&metrics, "quorate_history_full_seconds");
@@ -248,7 +247,7 @@ async fn calls(endpoint: &str, target: &Target) -> Result<Answer, Error> {
         applied: status.raft_applied_index,
         revision: header.revision,
         is_learner: status.is_learner,
-        version: printable(&status.version),
+        version: status.version,
         program: Program::Unknown,
         program_version: String::new(),
         database_bytes: status.db_size,
@@ -261,13 +260,13 @@ async fn calls(endpoint: &str, target: &Target) -> Result<Answer, Error> {
         is_downgrading: status.downgrade_info.is_some_and(|info| info.enabled),
         holds_version: false,
         history_full_seconds: 0,
-        storage_version: printable(&status.storage_version),
+        storage_version: status.storage_version,
         members: list
             .members
             .into_iter()
             .map(|member| Listed {
                 id: member.id,
-                name: printable(&member.name),
+                name: member.name,
                 peer_urls: member.peer_urls.into_iter().map(without_user).collect(),
                 client_urls: member.client_urls.into_iter().map(without_user).collect(),
                 is_learner: member.is_learner,
@@ -282,8 +281,8 @@ async fn calls(endpoint: &str, target: &Target) -> Result<Answer, Error> {
 /// etcd accepts URLs with a user and a password, which must not be printed.
 fn without_user(url: String) -> String {
     match (url.split_once("://"), url.rsplit_once('@')) {
-        (Some((scheme, _)), Some((_, address))) => printable(&format!("{scheme}://{address}")),
-        _ => printable(&url),
+        (Some((scheme, _)), Some((_, address))) => format!("{scheme}://{address}"),
+        _ => url,
     }
 }
 
@@ -322,7 +321,6 @@ mod tests {
     fn a_password_in_a_url_is_dropped() {
         assert_eq!(without_user("https://u:p@w@a:1".into()), "https://a:1");
         assert_eq!(without_user("http://a:1".into()), "http://a:1");
-        assert!(!without_user("http://\x1b[31m:1".into()).contains('\x1b'));
     }
 
     #[test]

@@ -168,6 +168,16 @@ fn three_healthy_members() {
 }
 
 #[test]
+fn a_name_stays_text_in_a_terminal() {
+    let mut endpoints = healthy(&[A]);
+    change(&mut endpoints, A, |answer| answer.members[0].name = "m\x1b[2J".to_owned());
+    let mut observed = observed(endpoints);
+    observed.make_printable();
+    let text = text::render(&report(&observed));
+    assert!(text.contains("m\\x1b[2J") && !text.contains('\x1b'), "{text}");
+}
+
+#[test]
 fn one_of_three_is_down() {
     let mut endpoints = healthy(&[A, B, C]);
     kill(&mut endpoints, &[C]);
