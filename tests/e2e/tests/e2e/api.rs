@@ -73,13 +73,23 @@ pub(crate) fn start_both(flags: &[&str]) -> Option<(Cluster, Cluster)> {
 
 #[test]
 fn responses_are_identical_to_those_of_etcd() {
-    let Some((mut etcd_cluster, mut quorate_cluster)) = start_both(FLAGS) else {
-        return report_skipped_test("api", "etcd or etcdctl is missing; run `make tools`");
+    let calls = calls::all();
+    let mut may_repeat = true;
+    let (mut etcd_cluster, mut quorate_cluster, mut differences) = loop {
+        let Some((etcd, quorate)) = start_both(FLAGS) else {
+            return report_skipped_test("api", "etcd or etcdctl is missing; run `make tools`");
+        };
+        let differences =
+            run_calls(&etcd.members[0].endpoint(), &quorate.members[0].endpoint(), &calls);
+        // etcd checks its versions every four seconds. If that falls between the begin of the downgrade
+        // and its cancellation, it reads its log, and panics at the unknown enums of earlier calls.
+        let has_read_log = etcd.members[0].log_text().contains("could not visit EnumNumber");
+        if !(has_read_log && std::mem::take(&mut may_repeat)) {
+            break (etcd, quorate, differences);
+        }
     };
     let etcd = etcd_cluster.members[0].endpoint();
     let quorate = quorate_cluster.members[0].endpoint();
-    let calls = calls::all();
-    let mut differences = run_calls(&etcd, &quorate, &calls);
     assert_running([&mut etcd_cluster, &mut quorate_cluster], &differences);
     differences.extend(run_quorate_only(&quorate));
     for endpoint in [&etcd, &quorate] {
