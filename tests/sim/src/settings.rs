@@ -10,6 +10,9 @@ use crate::{Breakage, MILLISECOND_US, SECOND_US};
 /// The clock of a machine is off by at most this many millionths.
 pub(crate) const DRIFT_PPM_MAX: u64 = 10_000;
 
+/// With this `GOMEMLIMIT`, clients reach the limits of a member's memory.
+pub(crate) const SHORT_MEMORY: &str = "8MiB";
+
 /// A flag keeps its default in one of four runs, and otherwise has one of these values.
 const FLAGS: &[(&str, &[&str])] = &[
     ("snapshot-count", &["20", "80", "200"]),
@@ -110,7 +113,7 @@ impl Settings {
             sync_us: pick(rng, &[200, 3_000, 20_000]),
             delay_us: pick(rng, &[100, 1_000, 10_000]),
             quota_bytes: pick(rng, &[None, None, Some(192 << 10), Some(384 << 10)]),
-            memory: pick(rng, &["4GiB", "4GiB", "8MiB"]),
+            memory: pick(rng, &["4GiB", "4GiB", SHORT_MEMORY]),
             flags: draw_some(rng, FLAGS),
             limits: draw_some(rng, LIMITS),
         };

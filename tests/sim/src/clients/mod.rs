@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use api::etcdserverpb as pb;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use simkernel::MachineId;
 
 pub(crate) use self::channel::Channel;
@@ -25,6 +25,12 @@ use crate::{CLIENTS_TO_US, MILLISECOND_US, SECOND_US};
 const WATCHERS: usize = 3;
 
 const RENEWING_CLIENTS: usize = 8;
+
+/// Together they hold more than the smallest memory of a member allows its clients.
+const SLEEPING_WATCHERS: usize = 16;
+
+/// The deletion of so many is larger than one message of a watch may be.
+const LARGE_VALUES: usize = 100;
 
 /// Shortest time until a client tries again after a member could not serve it.
 const RETRY_US: u64 = 100 * MILLISECOND_US;
@@ -68,6 +74,25 @@ pub(crate) fn burst(world: &Rc<World>, machine: Option<MachineId>, clients: u64,
             }
         });
     }
+}
+
+/// Many watchers of one member read nothing while large values are written and deleted, so that a
+/// member with little memory drops their events, and reads them again later.
+pub(crate) async fn oversleep(world: &Rc<World>, machine: MachineId) {
+    world.headline(format_args!("{SLEEPING_WATCHERS} watchers of n{machine} do not read"));
+    let sleep_us = world.between(2 * SECOND_US..5 * SECOND_US);
+    let watchers = (0..SLEEPING_WATCHERS).map(|_| streams::watch_late(world, machine, sleep_us));
+    let writes = async {
+        world.sleep(RETRY_US).await;
+        let channel = Channel::new(world);
+        let mut client = workloads::filling_client(world.root.borrow().clone(), LARGE_VALUES);
+        for _ in 0..=LARGE_VALUES {
+            if world.has_faults() {
+                make_call(&channel, &mut client, Some(machine)).await;
+            }
+        }
+    };
+    join(join_all(watchers), writes).await;
 }
 
 /// Starts clients that get a lease now, renew it once at this member after such a time, and abandon it.

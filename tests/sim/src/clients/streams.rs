@@ -2,6 +2,8 @@
 //! random. Otherwise it gives up a stream only as a real client does: if it ends, or if its
 //! connection does not answer a ping.
 
+use std::rc::Rc;
+
 use api::Error;
 use api::etcdserverpb as pb;
 use simkernel::MachineId;
@@ -90,6 +92,32 @@ async fn read_stream(
             with_context(world, |context| watcher.disturb(context));
         }
     }
+}
+
+/// A client that watches all keys, reads nothing for this time, and then catches up.
+pub(super) async fn watch_late(
+    world: &Rc<World>,
+    machine: MachineId,
+    sleep_us: u64,
+) -> Result<(), Error> {
+    let opened = world.within(PING_TIMEOUT_US, Connection::open(world, machine, 64 << 10));
+    let (connection, _pings) = opened.await.ok_or(Error::Timeout)??;
+    let token = world.root.borrow().as_ref().map(|login| login.token.clone());
+    let (mut requests, mut responses) =
+        connection.call("etcdserverpb.Watch/Watch", token.as_deref(), None).await?;
+    let mut watcher = with_context(world, Watcher::of_all_keys);
+    with_context(world, |context| watcher.connect(context));
+    for request in watcher.take_requests() {
+        requests.send(&pb::WatchRequest { request_union: Some(request) }, false);
+    }
+    world.sleep(sleep_us).await;
+    let end_us = world.now_us() + sleep_us;
+    while world.has_faults() && world.now_us() < end_us {
+        if let Some(response) = world.within(TURN_US, responses.next()).await {
+            take(world, machine, &mut watcher, response?.ok_or(Error::Stopped)?)?;
+        }
+    }
+    Ok(())
 }
 
 fn take(

@@ -24,6 +24,7 @@ pub(crate) use self::damage::damage;
 use self::scenarios::Scenario;
 use crate::clients::{self, any_member};
 use crate::cluster::{AwaitedLine, CLIENTS, DATA, Effect, LinkFault, SNAP, WAL};
+use crate::settings::SHORT_MEMORY;
 use crate::world::World;
 use crate::{Breakage, MILLISECOND_US, SECOND_US};
 
@@ -115,9 +116,13 @@ pub(crate) fn start(world: &Rc<World>) {
 
 async fn cause_faults(world: Rc<World>) {
     let mut faults: Vec<Fault> = FAULTS.iter().copied().filter(|_| world.one_in(2)).collect();
-    // That one takes a third of a run.
+    let is_memory_short =
+        world.settings.memory == SHORT_MEMORY && world.settings.quota_bytes.is_none();
+    // The first takes a third of a run, and the second much real time.
     faults.push(if world.one_in(20) {
         Fault::Scenario(Scenario::NoDatabase)
+    } else if is_memory_short {
+        Fault::Scenario(Scenario::SleepingWatchers)
     } else {
         world.pick(FAULTS)
     });

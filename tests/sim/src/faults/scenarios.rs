@@ -26,6 +26,8 @@ pub(super) enum Scenario {
     OnlyPosts,
     /// No member can write its database while clients go on writing, so no leader finds a successor.
     NoDatabase,
+    /// Watchers of a follower do not read until its memory for clients is used up.
+    SleepingWatchers,
 }
 
 pub(super) async fn play(world: &Rc<World>, scenario: Scenario) {
@@ -44,6 +46,7 @@ pub(super) async fn play(world: &Rc<World>, scenario: Scenario) {
             isolate(world, follower, us).await;
         }
         Scenario::NoDatabase => hang_databases(world).await,
+        Scenario::SleepingWatchers => clients::oversleep(world, follower).await,
         Scenario::OnlyPosts => only_posts(world, follower).await,
     }
 }

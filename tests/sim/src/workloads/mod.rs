@@ -68,6 +68,11 @@ pub(crate) fn burst_client(login: Option<Login>, only_puts: bool) -> Client {
     Client { login, ..Client::new(ROOT, keys::Keys::for_burst(only_puts)) }
 }
 
+/// A client that writes this many large values and deletes them, which has root's login already.
+pub(crate) fn filling_client(login: Option<Login>, values: usize) -> Client {
+    Client { login, ..Client::new(ROOT, space::Space::filling(values)) }
+}
+
 /// The clients of a run.
 pub(crate) fn clients(settings: &Settings) -> Vec<Client> {
     let mut clients = vec![

@@ -81,6 +81,12 @@ impl Workload for Space {
 }
 
 impl Space {
+    /// A client whose first calls write this many large values, and then delete them at once.
+    pub(super) fn filling(values: usize) -> Space {
+        let plan = std::iter::repeat_n(Step::Fill, values).chain([Step::Delete]);
+        Space { plan: plan.collect(), last: None }
+    }
+
     fn plan(&mut self, alarms: &[pb::AlarmMember], context: &mut Context<'_>) {
         let members = alarms.iter().map(|alarm| MemberId(alarm.member_id));
         if !alarms.is_empty() {

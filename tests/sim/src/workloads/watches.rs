@@ -16,6 +16,8 @@ use crate::violation::{Checked, Violation};
 
 const WATCHES: usize = 2;
 
+const ALL_KEYS: (Bytes, Bytes) = (Bytes::from_static(b"\0"), Bytes::from_static(b"\0"));
+
 /// The watch ID of a response that concerns the whole stream.
 const WHOLE_STREAM: i64 = -1;
 
@@ -40,6 +42,11 @@ struct Watch {
 }
 
 impl Watcher {
+    /// A client whose first watch has all keys.
+    pub(crate) fn of_all_keys(context: &mut Context<'_>) -> Watcher {
+        Watcher { watches: vec![Watch::of(ALL_KEYS, 0, context)], ..Watcher::default() }
+    }
+
     /// Creates all watches on a new stream.
     pub(crate) fn connect(&mut self, context: &mut Context<'_>) {
         self.requests.clear();
@@ -127,12 +134,20 @@ impl Watcher {
 
 impl Watch {
     fn new(start_revision: i64, context: &mut Context<'_>) -> Watch {
-        let (key, range_end) = match context.rng.below(4) {
+        let keys = match context.rng.below(4) {
             0 => (any_key(context), Bytes::new()),
             1 => (KEYS_BEGIN, KEYS_END),
             2 => (any_key(context), KEYS_END),
-            _ => (Bytes::from_static(b"\0"), Bytes::from_static(b"\0")),
+            _ => ALL_KEYS,
         };
+        Watch::of(keys, start_revision, context)
+    }
+
+    fn of(
+        (key, range_end): (Bytes, Bytes),
+        start_revision: i64,
+        context: &mut Context<'_>,
+    ) -> Watch {
         let filter = pick(context.rng, &[FilterType::Noput, FilterType::Nodelete]);
         let request = pb::WatchCreateRequest {
             key,
