@@ -122,7 +122,11 @@ async fn run(flags: &Flags, session: Session) -> Result<()> {
     let mut health = Health::default();
     health.refresh(&session).await;
     let health = health.to_json();
-    if !flags.json {
+    // If no member was reached at all, the error says enough.
+    let is_about_member = |finding: &Value| finding["member"].is_string();
+    let has_news =
+        observed.is_ok() || events::list(&health["findings"]).iter().any(is_about_member);
+    if !flags.json && has_news {
         write(&health_text::render(&health, unix_ms(), flags.rows, false))?;
     }
     let mut observed = observed?;
