@@ -64,8 +64,12 @@ fn a_damaged_log_is_replaced_although_the_command_is_killed_after_each_step() {
     if !is_voter() {
         kill_after_a_step(member, is_voter);
     }
-    let output = succeeds(&mut repair(member, &["--force"]));
+    let record = fs::read(dir.join(RECORD)).expect("the repair has not ended");
+    let output = succeeds(&mut repair(member, &[]));
     assert!(output.contains("m0 is a voter") && output.contains("start the member"), "{output}");
+    // As if the record had been forgotten.
+    fs::write(dir.join(RECORD), record).expect("the directory is writable");
+    let output = succeeds(&mut repair(member, &["--force"]));
     assert!(output.contains("only ended an earlier repair"), "{output}");
 
     assert_ne!(new, old);

@@ -631,18 +631,35 @@ fn a_leader_with_slow_followers_stays_leader() {
     );
 }
 
-#[test]
-fn the_loss_of_acknowledged_entries_stops_the_member() {
+/// Member 2 has restarted without two entries that it had acknowledged.
+fn with_rolled_back_log() -> Cluster {
     let mut cluster = three();
     for n in 0..3 {
         cluster.put(1, &format!("k{n}=v"));
     }
     cluster.crash(2);
-    let (disk, _) = cluster.down.get_mut(&2).unwrap();
+    let (disk, _) = cluster.down.get_mut(&2).expect("it has crashed");
     disk.entries.split_off(&6); // 6 and 7 were synced
     disk.machine = crate::harness::Machine::default();
     disk.hard_state.commit = 5;
     cluster.restart(2);
+    cluster
+}
+
+#[test]
+fn the_loss_of_acknowledged_entries_stops_the_member() {
+    let mut cluster = with_rolled_back_log();
+    cluster.put(1, "more=1"); // with an append, the member learns who the leader is
+    cluster.tick(1, 1);
+    let stopped = cluster.node(2).stopped.clone();
+    // Either the append restored the entries first, or the heartbeat proved the loss.
+    if let Some(stop) = stopped {
+        assert!(matches!(stop, Stop::LostEntries { last_index: 5, .. }), "{stop}");
+    } else {
+        assert_eq!(cluster.node(2).machine.keys.len(), 4);
+    }
+
+    let mut cluster = with_rolled_back_log();
     // Nothing is written, so the first message of the leader is a heartbeat.
     cluster.tick(1, 1);
     let stopped = &cluster.node(2).stopped;
