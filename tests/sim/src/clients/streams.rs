@@ -9,7 +9,7 @@ use api::etcdserverpb as pb;
 use simkernel::MachineId;
 
 use super::channel::Channel;
-use super::connection::Connection;
+use super::connection::{Connection, Requests, Responses};
 use super::{RETRY_US, any_member, with_context};
 use crate::workloads::Watcher;
 use crate::world::World;
@@ -52,11 +52,8 @@ async fn read_stream(
     let world = &channel.world;
     let is_narrow = world.has_faults() && world.one_in(2);
     let window_bytes = if is_narrow { 1 << 10 } else { 64 << 10 };
-    let opened = world.within(PING_TIMEOUT_US, Connection::open(world, machine, window_bytes));
-    let (connection, mut pings) = opened.await.ok_or(Error::Timeout)??;
-    let token = world.root.borrow().as_ref().map(|login| login.token.clone());
-    let (mut requests, mut responses) =
-        connection.call("etcdserverpb.Watch/Watch", token.as_deref(), None).await?;
+    let (_connection, mut pings, mut requests, mut responses) =
+        open_stream(world, machine, window_bytes).await?;
     with_context(world, |context| watcher.connect(context));
     let mut pinged_us = world.now_us();
     let mut turn_us = world.now_us();
@@ -100,11 +97,8 @@ pub(super) async fn watch_late(
     machine: MachineId,
     sleep_us: u64,
 ) -> Result<(), Error> {
-    let opened = world.within(PING_TIMEOUT_US, Connection::open(world, machine, 64 << 10));
-    let (connection, _pings) = opened.await.ok_or(Error::Timeout)??;
-    let token = world.root.borrow().as_ref().map(|login| login.token.clone());
-    let (mut requests, mut responses) =
-        connection.call("etcdserverpb.Watch/Watch", token.as_deref(), None).await?;
+    let (_connection, _pings, mut requests, mut responses) =
+        open_stream(world, machine, 64 << 10).await?;
     let mut watcher = with_context(world, Watcher::of_all_keys);
     with_context(world, |context| watcher.connect(context));
     for request in watcher.take_requests() {
@@ -118,6 +112,20 @@ pub(super) async fn watch_late(
         }
     }
     Ok(())
+}
+
+/// Opens a stream as root, on a connection of its own, which the caller must keep.
+async fn open_stream(
+    world: &Rc<World>,
+    machine: MachineId,
+    window_bytes: u32,
+) -> Result<(Connection, h2::PingPong, Requests, Responses), Error> {
+    let opened = world.within(PING_TIMEOUT_US, Connection::open(world, machine, window_bytes));
+    let (connection, pings) = opened.await.ok_or(Error::Timeout)??;
+    let token = world.root.borrow().as_ref().map(|login| login.token.clone());
+    let (requests, responses) =
+        connection.call("etcdserverpb.Watch/Watch", token.as_deref(), None).await?;
+    Ok((connection, pings, requests, responses))
 }
 
 fn take(
