@@ -116,6 +116,7 @@ async fn run(flags: &Flags, session: Session) -> Result<()> {
         Ok(observed) if is_live && observed.report.load.is_some() => {
             return live::show(&session, flags, observed).await;
         }
+        Err(error) if flags.json => return Err(error),
         observed => observed,
     };
     // The health comes first, since the usage is late or missing during an outage.
