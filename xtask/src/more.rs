@@ -125,7 +125,7 @@ fn build_for(suites: &[&LongSuite], budget: Option<Duration>) -> Result<BTreeMap
 
 /// Builds the test programs and the tools of the suites without [`Member::Failpoints`].
 fn without_failpoints(suites: &[&LongSuite]) -> Result<Built> {
-    let runs = |name| suites.iter().any(|suite| suite.name == name);
+    let runs = |name: &str| suites.iter().any(|suite| suite.name == name);
     if runs(UPGRADE) {
         let [.., latest] = releases::NAMES;
         releases::ensure(latest)?;
@@ -138,6 +138,7 @@ fn without_failpoints(suites: &[&LongSuite]) -> Result<Built> {
     if runs(MIGRATION) {
         tools.extend(tools::MIGRATION);
     }
+    tools.extend(tools::OF_LONG_SUITES.iter().filter(|name| runs(name)));
     // A test without its tool is reported as skipped.
     let (built, _missing) = suites::prepare(&tools)?;
     Ok(built)

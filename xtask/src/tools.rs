@@ -67,6 +67,11 @@ pub(crate) const NODE: &[&str] = &["kube-node", "containerd", "coredns"];
 /// Releases of etcd that only the long suite `migration` uses. They are built only if they are named.
 pub(crate) const MIGRATION: &[&str] = &["etcd-3.5.30", "etcd-3.5.37"];
 
+/// Test programs of other projects. Only the long suite with the same name uses each toolset, so they
+/// are built only if they are named.
+pub(crate) const OF_LONG_SUITES: &[&str] =
+    &["kube-storage", "kube-integration", "kube-correctness"];
+
 struct Program {
     /// The name of the executable.
     name: &'static str,
@@ -455,6 +460,7 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
             .into_iter()
             .filter(|name| !NODE.contains(name) && !releases::NAMES.contains(name))
             .filter(|name| !packaged::APPLICATIONS.contains(name) && !MIGRATION.contains(name))
+            .filter(|name| !OF_LONG_SUITES.contains(name))
             .collect(),
         _ => chosen.iter().map(String::as_str).collect(),
     };
@@ -519,7 +525,8 @@ fn build(set: &Toolset, cache: &Path, go: &str) -> Result<PathBuf> {
             .env("GOGC", "400")
             .args(match program.kind {
                 Kind::Main | Kind::Failpoints => vec!["build"],
-                Kind::Tests { tag } => vec!["test", "-c", "-tags", tag],
+                // go vet would analyse all dependencies of foreign code.
+                Kind::Tests { tag } => vec!["test", "-c", "-vet=off", "-tags", tag],
             })
             .args(["-mod=readonly", "-trimpath", "-gcflags=all=-dwarf=false"])
             .arg(format!("-ldflags={}", set.link_flags))

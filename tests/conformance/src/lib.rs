@@ -1,4 +1,4 @@
-//! What the test programs in `tests/` share: etcd's Go module, and the output of its suites.
+//! What the test programs in `tests/` share: the Go modules of foreign suites, and their output.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -9,11 +9,17 @@ mod cases;
 
 pub use cases::{Case, Outcome};
 
-/// The directory of the Go module that contains the suites. `None` without Go.
+/// The directory of the Go module that contains etcd's suites. `None` without Go.
 pub fn module() -> Option<PathBuf> {
+    module_of("etcd-common", "go.etcd.io/etcd/tests/v3")
+}
+
+/// The directory of a Go module, in the version that the go.mod in `folder` of this package pins.
+/// `None` without Go.
+pub fn module_of(folder: &str, module: &str) -> Option<PathBuf> {
     let output = Command::new("go")
-        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("etcd-common"))
-        .args(["mod", "download", "-json", "go.etcd.io/etcd/tests/v3"])
+        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder))
+        .args(["mod", "download", "-json", module])
         .output()
         .ok()?;
     let module: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;

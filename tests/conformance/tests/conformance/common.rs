@@ -1,9 +1,13 @@
 //! etcd's suite `common`: tests of the API, most of them on seven kinds of clusters.
 
-use crate::suite::Suite;
+use crate::sandbox::Layout;
+use crate::suite::{self, Suite};
 
 const COMMON: Suite = Suite {
     name: "common",
+    program: "etcd-common-test",
+    layout: Layout::of_etcd,
+    at_once_per_core: 3,
     long: &[
         "TestMemberAdd/Learner/StrictReconfigCheck/NoWaitForQuorum/NoTLS",
         "TestMemberRemove/DisableStrictReconfigCheck/NoWaitForQuorum/MinorityLastVersion",
@@ -44,5 +48,5 @@ const COMMON: Suite = Suite {
 
 #[test]
 fn functions_of_common() {
-    COMMON.run();
+    suite::run(&[COMMON]);
 }

@@ -1,9 +1,13 @@
 //! etcd's suite `e2e`: tests of the programs, their flags and their HTTP routes.
 
-use crate::suite::Suite;
+use crate::sandbox::Layout;
+use crate::suite::{self, Suite};
 
 const E2E: Suite = Suite {
     name: "e2e",
+    program: "etcd-e2e-test",
+    layout: Layout::of_etcd,
+    at_once_per_core: 3,
     long: &[
         "TestLeaseRevoke*",
         "TestRuntimeReconfig*",
@@ -57,5 +61,5 @@ const E2E: Suite = Suite {
 
 #[test]
 fn functions_of_e2e() {
-    E2E.run();
+    suite::run(&[E2E]);
 }

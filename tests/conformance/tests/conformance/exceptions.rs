@@ -16,6 +16,7 @@ pub(crate) struct Exceptions {
     not_applicable: Vec<String>,
     #[serde(default)]
     not_run: BTreeMap<String, String>,
+    #[serde(default)]
     entries: Vec<Entry>,
 }
 

@@ -11,17 +11,21 @@ use conformance::{Case, publish};
 use testkit::report_skipped_test;
 
 use crate::exceptions::{Exceptions, Verdict, is_in};
-use crate::sandbox::Sandbox;
+use crate::sandbox::{Layout, Sandbox};
 
-/// Functions that run at once for each core. A function waits most of the time, for elections and
-/// for members to count as connected; with more of them, their time limits expire.
-const AT_ONCE_PER_CORE: usize = 3;
-
-/// One of etcd's suites. Its lists only affect when a function runs: one that is in none of them runs
-/// in `make test-all` too. A name that ends with `*` stands for all functions that begin with it.
+/// A Go package of tests. Its lists only affect when a function runs: one that is in none of them runs
+/// in `make test-all` too, unless the whole suite is only in `make more`. A name that ends with `*`
+/// stands for all functions that begin with it.
 pub(crate) struct Suite {
-    /// The directory in etcd's repository.
+    /// The name in `exceptions.yaml` and in the output.
     pub name: &'static str,
+    /// The tool that `go test -c` has built.
+    pub program: &'static str,
+    /// Fails with the reason why the suite cannot run on this machine.
+    pub layout: fn() -> Result<Layout, String>,
+    /// Functions that run at once for each core. Those of etcd wait most of the time, for elections
+    /// and for members to count as connected; with too many of them, their time limits expire.
+    pub at_once_per_core: usize,
     /// Functions that take too long for `make test-all`, the longest first, as they are started. If a
     /// subtest follows the name (`TestA/b`), `make test-all` runs that subtest.
     pub long: &'static [&'static str],
@@ -37,15 +41,32 @@ struct Report {
     problems: Vec<String>,
 }
 
+/// Runs the functions that `QUORATE_ETCD_TESTS` selects, one suite after the other. Panics if one does
+/// not end as expected.
+pub(crate) fn run(suites: &[Suite]) {
+    let ran: Vec<Vec<Report>> = suites.iter().filter_map(Suite::run).collect();
+    if ran.is_empty() {
+        return;
+    }
+    let reports: Vec<Report> = ran.into_iter().flatten().collect();
+    let names: Vec<&str> = suites.iter().map(|suite| suite.name).collect();
+    assert!(!reports.is_empty(), "QUORATE_ETCD_TESTS matches no function of {names:?}");
+    let problems: Vec<String> = reports.into_iter().flat_map(|report| report.problems).collect();
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
 impl Suite {
-    /// Runs the functions that `QUORATE_ETCD_TESTS` selects. Panics if one does not end as expected.
-    pub(crate) fn run(&self) {
+    /// `None` if the suite cannot run on this machine.
+    fn run(&self) -> Option<Vec<Report>> {
         let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         let member = variable("QUORATE_ETCD_PROGRAM");
         let test = format!("conformance::functions_of_{}", self.name);
-        let sandbox = match Sandbox::new(&format!("etcd-{}-test", self.name), member.as_deref()) {
+        let sandbox = match Sandbox::new(self.program, self.layout, member.as_deref()) {
             Ok(sandbox) => sandbox,
-            Err(reason) => return report_skipped_test(&test, &reason),
+            Err(reason) => {
+                report_skipped_test(&test, &reason);
+                return None;
+            }
         };
         let exceptions = Exceptions::read(self.name, member.is_some());
         let all = sandbox.functions(".");
@@ -59,13 +80,11 @@ impl Suite {
         let start = Instant::now();
         let run = |test: &str| self.run_one(test, &sandbox, &exceptions);
         let cores = thread::available_parallelism().map_or(1, usize::from);
-        let mut reports = in_parallel(&together, AT_ONCE_PER_CORE * cores, run);
+        let mut reports = in_parallel(&together, self.at_once_per_core * cores, run);
         reports.extend(alone.iter().map(|test| run(test)));
-        assert!(
-            !reports.is_empty(),
-            "QUORATE_ETCD_TESTS matches no function of the suite {}",
-            self.name
-        );
+        if reports.is_empty() {
+            return Some(reports);
+        }
 
         let functions: Vec<Verdict> = reports.iter().map(Report::verdict).collect();
         let cases: Vec<Verdict> =
@@ -84,9 +103,7 @@ impl Suite {
             let reason = "some cases need a build with failpoints; run `make more SUITES=etcd-e2e`";
             report_skipped_test(&test, reason);
         }
-        let problems: Vec<String> =
-            reports.into_iter().flat_map(|report| report.problems).collect();
-        assert!(problems.is_empty(), "{}", problems.join("\n"));
+        Some(reports)
     }
 
     fn assert_names_exist(&self, all: &[String], exceptions: &Exceptions) {
