@@ -5,6 +5,10 @@
 //! each commit, the fingerprints of the trees before and after it. If the database has neither at
 //! the next start, something else has changed or replaced it.
 //!
+//! The file has twelve little-endian numbers of 64 bits: a random ID, the number of free pages, and
+//! two fingerprints. A fingerprint consists of the transaction ID, the root page, the high water mark,
+//! the consistent index and its term. A defragmentation overwrites the file as a commit does.
+//!
 //! The file is never synced, and errors are ignored: outdated content only ends the lineage.
 
 use std::sync::Arc;

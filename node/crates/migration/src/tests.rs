@@ -384,7 +384,9 @@ fn the_page_lists_each_code_with_its_severity_and_method() {
     let page = include_str!("../../../../docs/migrate/check.md");
     for code in Code::ALL {
         let method = code.method().map_or("both", Method::as_str);
-        let row = format!("| `{}` | {} | {method} |", code.as_str(), code.severity().as_str());
-        assert!(page.contains(&row), "{row}");
+        let start = format!("| {} | {method} |", code.severity().as_str());
+        let row = page.lines().find(|line| line.starts_with(&start)).unwrap_or_default();
+        let name = format!("`{}`", code.as_str());
+        assert!(row.contains(&name), "{start} {name}");
     }
 }

@@ -6,7 +6,7 @@
 //! records that it would have to replay.
 //!
 //! The caller ensures that the database continues the one of the cache, by the ID of their
-//! [`backend::Lineage`]. `docs/internals/member-files.md` specifies the file.
+//! [`backend::Lineage`].
 //!
 //! ```text
 //! revisions  ───────┬──────────────────────┬───────────────┬────────────────┬──────▶
@@ -28,11 +28,27 @@
 //!    that the replay needs, and the key would stay live. Otherwise: [`CacheError::Compacted`].
 //! 4. The file is whole. Otherwise: [`CacheError::Damaged`].
 //!
+//! # The file
+//!
+//! Numbers of a fixed size are little-endian. The file is a sequence of blocks: a 32-bit length, the
+//! CRC-32C of the content of all blocks so far, and the content. The first block has four 64-bit
+//! numbers: the bytes `qindex02`, the ID of the lineage, the revision up to which the cache is
+//! complete, and that of the last compaction. The last block is empty. The others have keys in
+//! ascending order, each with these varints and bytes:
+//!
+//! 1. the length of the prefix that it shares with the previous key of the block, the length of the
+//!    rest, and the rest;
+//! 2. of its last record: the revision, the sub-revision, the create revision, and four times the
+//!    version, plus 1 if it has a lease or 2 for a tombstone;
+//! 3. the number of older records, and for each: the revision, the sub-revision, and twice the
+//!    version, or 1 for a tombstone;
+//! 4. if it has a lease: the ID, in 64 bits.
+//!
 //! # The first format
 //!
-//! The first format has the same layout. The version that wrote it could finish compactions out of
-//! order, and then drop records from the index that it had not deleted. Only its cache shows which
-//! those are: [`compare_old_cache`].
+//! The first format, `qindex01`, has the same layout and is still loaded. The version that wrote it
+//! could finish compactions out of order, and then drop records from the index that it had not
+//! deleted (decision 51). Only its cache shows which those are: [`compare_old_cache`].
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
