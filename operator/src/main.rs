@@ -28,6 +28,7 @@ fn main() -> ExitCode {
         Err(error) => error.exit(),
     };
     start_log(&flags);
+    tls::install_for_libraries();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let ended = runtime
         .context("cannot start the runtime")

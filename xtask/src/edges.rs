@@ -190,7 +190,10 @@ pub(crate) const CRATES: &[Crate] = &[
             "top",
         ],
     ),
-    normal("quorate-backup", &["api", "backend", "cli", "client", "membership", "mvcc", "replica"]),
+    normal(
+        "quorate-backup",
+        &["api", "backend", "cli", "client", "membership", "mvcc", "replica", "tls"],
+    ),
     // the operator
     pure("crd", &[]),
     pure("planner", &["quorum"]),

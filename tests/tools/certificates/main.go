@@ -11,8 +11,9 @@
 //	server      dials ADDRESS, and presents it as a server
 //	to-server   dials ADDRESS, and is the client of a server that has loaded the files of the case
 //	to-client   dials ADDRESS, and is the server of such a client
+//	groups ...  dials ADDRESS, and prints the negotiated key exchange as JSON; see negotiate
 //
-// After a successful handshake it sends one byte.
+// After a successful handshake of a case it sends one byte.
 package main
 
 import (
@@ -60,6 +61,8 @@ func main() {
 			greet(tls.Client(dial(address), current.expectingFiles()))
 		case "to-client":
 			greet(tls.Server(dial(address), current.expectingFiles()))
+		case "groups":
+			check(output.Encode(negotiate(address, argument)))
 		default:
 			log.Fatalf("unknown command %q", command)
 		}

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ServerConfig;
-use rustls::server::NoServerSessionStorage;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoClientAuth, NoServerSessionStorage};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -16,8 +17,9 @@ use crate::error::{Error, reason};
 use crate::files::{self, Reloaded};
 use crate::handshakes::{Aborted, Handshakes};
 use crate::key::certified_key;
+use crate::key_exchange::Groups;
 use crate::lookups::is_named;
-use crate::provider::provider;
+use crate::provider::provider_with;
 use crate::settings::Settings;
 use crate::socket::Socket;
 use crate::trusted;
@@ -53,8 +55,15 @@ pub struct Acceptor {
 
 struct Inner {
     settings: Settings,
-    config: Reloaded<Arc<ServerConfig>>,
+    configs: Reloaded<Configs>,
     handshakes: Handshakes,
+}
+
+/// One configuration for each value of `Groups`, from the same files.
+#[derive(Clone)]
+struct Configs {
+    all_groups: Arc<ServerConfig>,
+    post_quantum: Arc<ServerConfig>,
 }
 
 impl fmt::Debug for Acceptor {
@@ -111,12 +120,12 @@ impl Acceptor {
         paths.extend(&settings.crl_file);
         let paths = paths.into_iter().cloned().collect();
         let loaded = settings.clone();
-        let config = Reloaded::new(paths, move || server_config(&loaded, protocols));
-        config.read_now()?;
+        let configs = Reloaded::new(paths, move || Configs::read(&loaded, protocols));
+        configs.read_now()?;
         Ok(Acceptor {
             inner: Arc::new(Inner {
                 settings: settings.clone(),
-                config,
+                configs,
                 handshakes: Handshakes::default(),
             }),
         })
@@ -184,7 +193,8 @@ impl Acceptor {
         if let Some(name) = hello.client_hello().server_name() {
             name.clone_into(server_name);
         }
-        let config = self.inner.config.get().await?;
+        let groups = Groups::for_client(hello.client_hello().named_groups().unwrap_or_default());
+        let config = self.inner.configs.get().await?.with(groups);
         let stream = hello.into_stream(config).await?;
         let settings = &self.inner.settings;
         let Some([certificate, ..]) = stream.get_ref().1.peer_certificates() else {
@@ -201,34 +211,52 @@ impl Acceptor {
     }
 }
 
-fn server_config(settings: &Settings, protocols: Protocols) -> Result<Arc<ServerConfig>, Error> {
-    let files = settings.certificate.as_ref().ok_or_else(|| {
-        Error::new("cannot listen on TLS: KeyFile and CertFile are not presented")
-    })?;
-    let provider = provider(&settings.cipher_suites);
-    let certified = certified_key(files)?;
-    let builder = ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(&settings.versions.supported())
-        .map_err(|error| Error::new(format!("the TLS settings cannot be used: {error}")))?;
-    let builder = if settings.client_cert_auth || settings.trusted_ca_file.is_some() {
-        let authorities = trusted::read(settings.trusted_ca_file.as_deref())?;
-        let revoked = settings.crl_file.as_deref().map(|path| {
-            Revoked::parse(&files::read(path)?)
-                .map_err(|error| Error::new(format!("{}: {error}", path.display())))
-        });
-        let allowed = settings.allowed_names.clone();
-        let verifier = ClientVerifier::new(authorities, allowed, revoked.transpose()?);
-        builder.with_client_cert_verifier(Arc::new(verifier))
-    } else {
-        builder.with_no_client_auth()
-    };
-    let mut config = builder.with_cert_resolver(certified);
-    config.alpn_protocols = protocols.names();
-    // A resumed session would skip the verification of a client certificate that was revoked or has
-    // expired meanwhile. Connections live long, and Go's clients resume none.
-    config.session_storage = Arc::new(NoServerSessionStorage {});
-    config.send_tls13_tickets = 0;
-    Ok(Arc::new(config))
+impl Configs {
+    fn read(settings: &Settings, protocols: Protocols) -> Result<Configs, Error> {
+        let files = settings.certificate.as_ref().ok_or_else(|| {
+            Error::new("cannot listen on TLS: KeyFile and CertFile are not presented")
+        })?;
+        let certified = certified_key(files)?;
+        let verifier = client_verifier(settings)?;
+        let config = |groups| {
+            let provider = provider_with(&settings.cipher_suites, groups);
+            let mut config = ServerConfig::builder_with_provider(provider)
+                .with_protocol_versions(&settings.versions.supported())
+                .map_err(|error| Error::new(format!("the TLS settings cannot be used: {error}")))?
+                .with_client_cert_verifier(verifier.clone())
+                .with_cert_resolver(certified.clone());
+            config.alpn_protocols = protocols.names();
+            // A resumed session would skip the verification of a client certificate that was revoked
+            // or has expired meanwhile. Connections live long, and Go's clients resume none.
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
+            Ok::<_, Error>(Arc::new(config))
+        };
+        Ok(Configs {
+            all_groups: config(Groups::All)?,
+            post_quantum: config(Groups::PostQuantumInTls13)?,
+        })
+    }
+
+    fn with(self, groups: Groups) -> Arc<ServerConfig> {
+        match groups {
+            Groups::All => self.all_groups,
+            Groups::PostQuantumInTls13 => self.post_quantum,
+        }
+    }
+}
+
+fn client_verifier(settings: &Settings) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+    if !settings.client_cert_auth && settings.trusted_ca_file.is_none() {
+        return Ok(Arc::new(NoClientAuth));
+    }
+    let authorities = trusted::read(settings.trusted_ca_file.as_deref())?;
+    let revoked = settings.crl_file.as_deref().map(|path| {
+        Revoked::parse(&files::read(path)?)
+            .map_err(|error| Error::new(format!("{}: {error}", path.display())))
+    });
+    let allowed = settings.allowed_names.clone();
+    Ok(Arc::new(ClientVerifier::new(authorities, allowed, revoked.transpose()?)))
 }
 
 /// Checks that the address of a client is in its certificate: as IP address, as a DNS name that has

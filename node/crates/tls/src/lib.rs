@@ -10,8 +10,8 @@
 //!
 //! The settings and their effects are those of etcd's `transport.TLSInfo`. The files are read again
 //! when they were replaced, so that new connections use them; an invalid replacement is logged, and
-//! the previous content stays in use. TLS is rustls with the cryptography of ring; certificates and
-//! keys are those of the crate `x509`.
+//! the previous content stays in use. TLS is rustls with the cryptography of ring and a
+//! post-quantum key exchange; certificates and keys are those of the crate `x509`.
 //!
 //! Not in this crate: the flags (`quorate`), and what a connection carries (`rpc`, `rafthttp`).
 #![forbid(unsafe_code)]
@@ -24,6 +24,7 @@ mod files;
 mod handshakes;
 pub mod in_memory;
 mod key;
+mod key_exchange;
 mod listener;
 mod lookups;
 mod offer;
@@ -44,6 +45,7 @@ pub use handshakes::{Aborted, aborted_handshakes, set_open_files, sockets_max};
 pub use listener::{Address, Listener, Serving, bind};
 pub use offer::Offer;
 pub use port::{Opened, Port};
+pub use provider::install_for_libraries;
 pub use self_signed::self_signed;
 pub use settings::{AllowedNames, CipherSuites, KeyPairFiles, Settings, Version, Versions};
 pub use socket::{Remote, Socket};

@@ -1,4 +1,5 @@
-//! The cryptography of TLS: that of ring, with the signatures of the crate `x509`.
+//! The cryptography of TLS: that of ring, with the signatures of the crate `x509` and the groups of
+//! `key_exchange`.
 
 use std::sync::Arc;
 
@@ -7,6 +8,7 @@ use rustls::crypto::{CryptoProvider, ring};
 use x509::Algorithm::{self, Ecdsa, Ed25519, RsaPkcs1, RsaPss};
 use x509::Hash::{Sha256, Sha384, Sha512};
 
+use crate::key_exchange::Groups;
 use crate::settings::CipherSuites;
 
 /// The signatures in handshakes, the preferred ones first.
@@ -23,9 +25,22 @@ pub(crate) const SCHEMES: [(Scheme, Algorithm); 10] = [
     (Scheme::ECDSA_NISTP521_SHA512, Ecdsa(Sha512)),
 ];
 
+/// Gives our key exchanges to the libraries that configure TLS themselves: the clients of Kubernetes
+/// and of object stores. A program calls it before it creates such a client.
+pub fn install_for_libraries() {
+    let provider = Arc::unwrap_or_clone(provider(&CipherSuites::default()));
+    // This fails only if a provider is installed already.
+    let _ = provider.install_default();
+}
+
 /// The cryptography with the enabled cipher suites.
 pub(crate) fn provider(suites: &CipherSuites) -> Arc<CryptoProvider> {
+    provider_with(suites, Groups::All)
+}
+
+pub(crate) fn provider_with(suites: &CipherSuites, groups: Groups) -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
+    provider.kx_groups = groups.supported();
     provider.cipher_suites.retain(|suite| suites.allows(suite));
     Arc::new(provider)
 }

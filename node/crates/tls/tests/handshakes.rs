@@ -8,6 +8,10 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use rustls::NamedGroup;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 use testkit::pki::{Authority, Files, Request};
 use tls::{
     Aborted, Acceptor, Address, AllowedNames, Connector, Endpoint, KeyPairFiles, Port, Protocols,
@@ -595,4 +599,35 @@ fn a_socket_file_that_a_killed_process_left_is_replaced() {
     std::fs::write(&path, "data").expect("a file");
     let error = tls::bind(&address, false).expect_err("not a socket");
     assert_eq!(error.kind(), std::io::ErrorKind::AlreadyExists);
+}
+
+/// Go's clients always list the post-quantum group first, so rustls is the client here.
+#[test]
+fn a_server_selects_the_post_quantum_group_against_the_order_of_the_client() {
+    let fixture = fixture();
+    let settings = Settings { certificate: pair(&fixture.server), ..Settings::default() };
+    let server = serve(tls_port(&settings));
+    let mut roots = rustls::RootCertStore::empty();
+    let authority = CertificateDer::from_pem_file(&fixture.ca.cert).expect("a certificate");
+    roots.add(authority).expect("an authority");
+
+    tls::install_for_libraries();
+    let installed = CryptoProvider::get_default().expect("it is installed");
+    let mut provider = CryptoProvider::clone(installed);
+    assert_eq!(provider.kx_groups[0].name(), NamedGroup::X25519MLKEM768);
+    provider.kx_groups.rotate_left(1);
+    let negotiated = |version| {
+        let config = rustls::ClientConfig::builder_with_provider(provider.clone().into())
+            .with_protocol_versions(&[version])
+            .expect("a supported version")
+            .with_root_certificates(roots.clone())
+            .with_no_client_auth();
+        let name = "127.0.0.1".try_into().expect("an address");
+        let mut client = rustls::ClientConnection::new(config.into(), name).expect("a client");
+        let mut socket = StdStream::connect(server.address).expect("it listens");
+        client.complete_io(&mut socket).expect("a handshake");
+        client.negotiated_key_exchange_group().expect("a group").name()
+    };
+    assert_eq!(negotiated(&rustls::version::TLS13), NamedGroup::X25519MLKEM768);
+    assert_eq!(negotiated(&rustls::version::TLS12), NamedGroup::X25519);
 }

@@ -108,8 +108,7 @@ fn main() -> ExitCode {
 
 fn run(flags: &Flags) -> Result<String> {
     hide_files_from_others();
-    // This fails only if a provider is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    tls::install_for_libraries();
     let runtime = replica::runtime()?;
     let _entered = runtime.enter();
     // The first process of a container ignores signals that it does not handle.

@@ -3,7 +3,7 @@
 pub(crate) mod hostile;
 mod senders;
 
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -415,6 +415,38 @@ fn generated_certificates_survive_a_change_of_the_program() {
         assert_eq!(std::fs::read(&certificate).ok(), Some(before));
     }
     put(&cluster.members[2]);
+}
+
+/// Go dials with its defaults, as clients and members of etcd do.
+#[test]
+fn every_port_negotiates_the_post_quantum_key_exchange_of_etcd() {
+    let Some(go) = tool("certificates") else {
+        return report_skipped_test("post_quantum", "run `cargo xtask tools certificates`");
+    };
+    let pki = Pki::new();
+    for kind in [Kind::Etcd, Kind::Quorate] {
+        let Some(mut cluster) = Cluster::prepare(&Spec::of(kind, 1)) else {
+            return report_skipped_test("post_quantum", MISSING);
+        };
+        let metrics = format!("https://127.0.0.1:{}", ports::free());
+        let more = vec![format!("--listen-metrics-urls={metrics}")];
+        secure(&mut cluster, false, &[pki.client_port(), pki.peer_port(), more].concat());
+        cluster.start_all();
+        let member = &cluster.members[0];
+        put(&pki.etcdctl(member), "k");
+        for url in [&member.client_url, &member.peer_url, &metrics] {
+            let (_, address) = url.split_once("://").expect("a URL");
+            let mut dial = Command::new(&go);
+            dial.args([".", address]).stdin(Stdio::piped()).stdout(Stdio::piped());
+            let mut dial = dial.spawn().expect("the program starts");
+            let mut input = dial.stdin.take().expect("a pipe");
+            writeln!(input, "groups client {}", 0x304).expect("the program runs");
+            drop(input);
+            let output = dial.wait_with_output().expect("the program ends");
+            let groups: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+            assert_eq!(groups["with_address"], "X25519MLKEM768", "{kind:?} at {url}");
+        }
+    }
 }
 
 /// Each start fails in etcd and in Quorate, with the same words.

@@ -52,6 +52,39 @@ async fn random_certificates_and_keys_are_judged_as_by_go() {
     go.assert_agreement();
 }
 
+/// Go has each subset of the groups, as a client and as a server. A member must negotiate what etcd does.
+#[tokio::test]
+async fn the_key_exchange_is_selected_as_by_go() {
+    const X25519MLKEM768: u16 = 4588;
+    const GROUPS: [u16; 4] = [X25519MLKEM768, 29, 23, 24];
+    const TLS12: u16 = 0x303;
+    const TLS13: u16 = 0x304;
+    let Some(mut go) = Go::start("the_key_exchange_is_selected_as_by_go") else {
+        return;
+    };
+    // Writes the files of the member.
+    assert!(go.compare("listed 0").await);
+    for role in ["client", "server"] {
+        for version in [TLS12, TLS13] {
+            // Without groups, Go uses its defaults.
+            for subset in 0..1 << GROUPS.len() {
+                let groups = (0..GROUPS.len()).filter(|index| subset >> index & 1 == 1);
+                let groups: Vec<u16> = groups.map(|index| GROUPS[index]).collect();
+                if version == TLS12 && groups == [X25519MLKEM768] {
+                    continue;
+                }
+                let negotiated = go.negotiate(role, version, &groups).await;
+                let case = format!("Go as {role}, version {version:x}, groups {groups:?}");
+                assert_eq!(negotiated["with_address"], negotiated["with_go"], "{case}");
+                let has_it = groups.is_empty() || groups.contains(&X25519MLKEM768);
+                let is_post_quantum = negotiated["with_address"] == "X25519MLKEM768";
+                assert_eq!(is_post_quantum, has_it && version == TLS13, "{case}");
+                assert_ne!(negotiated["with_address"], "", "{case}");
+            }
+        }
+    }
+}
+
 struct Go {
     process: Child,
     output: BufReader<ChildStdout>,
@@ -160,6 +193,27 @@ impl Go {
             ],
             Err(error) => vec![("load", Err(error.to_string()))],
         }
+    }
+
+    /// Returns the groups that Go negotiates with a member, and with itself.
+    async fn negotiate(&mut self, role: &str, version: u16, groups: &[u16]) -> Value {
+        let settings = Settings {
+            certificate: self.pair("own.pem", "own.pem"),
+            skip_server_verification: true,
+            ..Settings::default()
+        };
+        let groups: Vec<String> = groups.iter().map(u16::to_string).collect();
+        let command = format!("groups {role} {version} {}", groups.join(" "));
+        // Go sends no greeting here, so only its report counts.
+        if role == "client" {
+            let acceptor = Acceptor::new(&settings, Protocols::Both).expect("valid settings");
+            let _ = self.accept(&command, acceptor).await;
+        } else {
+            let _ = self.connect(&command, settings, "go").await;
+        }
+        let mut line = String::new();
+        self.output.read_line(&mut line).expect("a line");
+        serde_json::from_str(&line).expect("the groups")
     }
 
     /// Returns the user of the client.

@@ -1,0 +1,202 @@
+//! The post-quantum key exchange X25519MLKEM768 (draft-ietf-tls-ecdhe-mlkem), which ring lacks.
+//!
+//! ```text
+//!                  ML-KEM-768 (FIPS 203)            X25519
+//! client's share   encapsulation key, 1184 bytes    public key, 32 bytes
+//! server's share   ciphertext, 1088 bytes           public key, 32 bytes
+//! shared secret    32 bytes                         32 bytes
+//! ```
+//!
+//! Recorded traffic stays secret as long as one of the two is not broken.
+
+use libcrux_ml_kem::mlkem768::{self, MlKem768Ciphertext, MlKem768KeyPair, MlKem768PublicKey};
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+use rustls::crypto::{ActiveKeyExchange, CompletedKeyExchange, SharedSecret, SupportedKxGroup};
+use rustls::{Error, NamedGroup, PeerMisbehaved, ProtocolVersion};
+
+const X25519_KEY_BYTES: usize = 32;
+
+const INVALID_SHARE: Error = Error::PeerMisbehaved(PeerMisbehaved::InvalidKeyShare);
+
+/// The groups that a handshake may use.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Groups {
+    All,
+    /// For a client that supports X25519MLKEM768. Go's server then selects it, even if the client
+    /// prefers another group or has sent no share for it; rustls would follow the client's order.
+    PostQuantumInTls13,
+}
+
+impl Groups {
+    /// The groups of a server for a client that supports those in `offered`.
+    pub(crate) fn for_client(offered: &[NamedGroup]) -> Groups {
+        if offered.contains(&NamedGroup::X25519MLKEM768) {
+            Groups::PostQuantumInTls13
+        } else {
+            Groups::All
+        }
+    }
+
+    /// In Go's order of preference.
+    pub(crate) fn supported(self) -> Vec<&'static dyn SupportedKxGroup> {
+        static FOR_TLS12: [OnlyTls12; 3] =
+            [OnlyTls12(&X25519), OnlyTls12(&SECP256R1), OnlyTls12(&SECP384R1)];
+        match self {
+            Groups::All => vec![&Hybrid, X25519, SECP256R1, SECP384R1],
+            Groups::PostQuantumInTls13 => {
+                vec![&Hybrid, &FOR_TLS12[0], &FOR_TLS12[1], &FOR_TLS12[2]]
+            }
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Hybrid;
+
+impl SupportedKxGroup for Hybrid {
+    /// The first step of a client.
+    fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
+        let kem = mlkem768::generate_key_pair(random()?);
+        let curve = X25519.start()?;
+        let share = [kem.pk(), curve.pub_key()].concat();
+        Ok(Box::new(Started { kem, curve, share }))
+    }
+
+    /// The only step of a server.
+    fn start_and_complete(&self, share: &[u8]) -> Result<CompletedKeyExchange, Error> {
+        let (kem_key, curve_key) = split(share)?;
+        let kem_key = MlKem768PublicKey::try_from(kem_key).map_err(|_| INVALID_SHARE)?;
+        // FIPS 203, section 7.2: each coefficient must be less than the modulus.
+        if !mlkem768::validate_public_key(&kem_key) {
+            return Err(INVALID_SHARE);
+        }
+        let curve = X25519.start_and_complete(curve_key)?;
+        let (ciphertext, secret) = mlkem768::encapsulate(&kem_key, random()?);
+        Ok(CompletedKeyExchange {
+            group: self.name(),
+            pub_key: [ciphertext.as_ref(), &curve.pub_key].concat(),
+            secret: join(&secret, &curve.secret),
+        })
+    }
+
+    fn name(&self) -> NamedGroup {
+        NamedGroup::X25519MLKEM768
+    }
+
+    fn usable_for_version(&self, version: ProtocolVersion) -> bool {
+        version == ProtocolVersion::TLSv1_3
+    }
+}
+
+/// A client that waits for the server's share.
+struct Started {
+    kem: MlKem768KeyPair,
+    curve: Box<dyn ActiveKeyExchange>,
+    share: Vec<u8>,
+}
+
+impl ActiveKeyExchange for Started {
+    fn complete(self: Box<Self>, share: &[u8]) -> Result<SharedSecret, Error> {
+        let (ciphertext, curve_key) = split(share)?;
+        let ciphertext = MlKem768Ciphertext::try_from(ciphertext).map_err(|_| INVALID_SHARE)?;
+        let secret = mlkem768::decapsulate(self.kem.private_key(), &ciphertext);
+        Ok(join(&secret, &self.curve.complete(curve_key)?))
+    }
+
+    /// X25519 is also sent as a share of its own, so that an older server needs no second round trip.
+    fn hybrid_component(&self) -> Option<(NamedGroup, &[u8])> {
+        Some((NamedGroup::X25519, self.curve.pub_key()))
+    }
+
+    fn complete_hybrid_component(self: Box<Self>, share: &[u8]) -> Result<SharedSecret, Error> {
+        self.curve.complete(share)
+    }
+
+    fn pub_key(&self) -> &[u8] {
+        &self.share
+    }
+
+    fn group(&self) -> NamedGroup {
+        NamedGroup::X25519MLKEM768
+    }
+}
+
+/// A group that is not selected with TLS 1.3. TLS 1.2 has no post-quantum group, and needs it.
+#[derive(Debug)]
+struct OnlyTls12(&'static &'static dyn SupportedKxGroup);
+
+impl SupportedKxGroup for OnlyTls12 {
+    fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
+        self.0.start()
+    }
+
+    fn name(&self) -> NamedGroup {
+        self.0.name()
+    }
+
+    fn usable_for_version(&self, version: ProtocolVersion) -> bool {
+        version == ProtocolVersion::TLSv1_2
+    }
+}
+
+/// The parts of a share for ML-KEM and for X25519.
+fn split(share: &[u8]) -> Result<(&[u8], &[u8; X25519_KEY_BYTES]), Error> {
+    share.split_last_chunk().ok_or(INVALID_SHARE)
+}
+
+fn join(kem: &[u8], curve: &SharedSecret) -> SharedSecret {
+    SharedSecret::from([kem, curve.secret_bytes()].concat())
+}
+
+fn random<const BYTES: usize>() -> Result<[u8; BYTES], Error> {
+    let mut bytes = [0; BYTES];
+    rustls::crypto::ring::default_provider().secure_random.fill(&mut bytes)?;
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_sides_get_one_secret_and_never_the_same_again() {
+        let exchange = || {
+            let client = Hybrid.start().expect("a key");
+            let server = Hybrid.start_and_complete(client.pub_key()).expect("a valid share");
+            let secret = client.complete(&server.pub_key).expect("a valid share");
+            assert_eq!(secret.secret_bytes(), server.secret.secret_bytes());
+            secret.secret_bytes().to_vec()
+        };
+        let first = exchange();
+        let second = exchange();
+        assert_eq!(first.len(), 64);
+        assert_ne!(first[..32], second[..32]);
+        assert_ne!(first[32..], second[32..]);
+    }
+
+    #[test]
+    fn a_server_rejects_invalid_shares() {
+        let valid = Hybrid.start().expect("a key").pub_key().to_vec();
+        let too_long = [&valid[..], &[0]].concat();
+        let coefficient_too_large = [&[0xff, 0xff], &valid[2..]].concat();
+        let point_of_small_order = [&valid[..1184], &[0; 32]].concat();
+        for share in [
+            &[][..],
+            &valid[1184..],
+            &valid[1..],
+            &too_long,
+            &coefficient_too_large,
+            &point_of_small_order,
+        ] {
+            assert_eq!(Hybrid.start_and_complete(share).err(), Some(INVALID_SHARE));
+        }
+    }
+
+    #[test]
+    fn a_client_rejects_invalid_shares() {
+        for share in [&[][..], &[9; 32], &[9; 1119], &[9; 1121], &[0; 1120]] {
+            let client = Hybrid.start().expect("a key");
+            assert_eq!(client.complete(share).err(), Some(INVALID_SHARE));
+        }
+    }
+}
