@@ -13,7 +13,6 @@
 
 mod backup;
 mod check;
-mod cron;
 mod findings;
 mod plan;
 mod record;

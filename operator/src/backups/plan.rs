@@ -13,10 +13,12 @@ mod tests;
 use crd::{BackupPhase, QuorateBackup, QuorateBackupSchedule, Reason, StoreCheck};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
+use schedule::{
+    AHEAD_OF_CLOCK_MAX, ARCHIVER_START, Completed, Cron, LAG_S_MAX, RETRY_AFTER, SettingNames,
+};
 
-use super::cron::Cron;
 use super::findings::CHECK_TIMEOUT;
-use super::retention::{self, Completed};
+use super::retention;
 use super::state::{State, created, has_passed};
 use crate::observe::backup_pods::Progress;
 
@@ -24,9 +26,8 @@ use crate::observe::backup_pods::Progress;
 /// difference between the clocks could cause several backups for one time of the schedule.
 pub(super) const SCHEDULED_AT: &str = "quorate.dev/scheduled-at";
 
-/// That annotation is ignored if it is further ahead of the operator's clock, or of the API server's
-/// at the creation. It would postpone all backups.
-const AHEAD_OF_OPERATOR_MAX: SignedDuration = SignedDuration::from_mins(5);
+/// That annotation is ignored if it is further ahead of the API server's clock at the creation. It
+/// would postpone all backups.
 const AHEAD_OF_CREATION_MAX: SignedDuration = SignedDuration::from_hours(24);
 
 /// Annotation on a backup: the generation of the schedule that created it.
@@ -38,15 +39,7 @@ const FAILED_KEPT: usize = 3;
 /// Backups of a schedule that are deleted at the same time; each has a Pod.
 const DELETIONS_MAX: usize = 5;
 
-/// A failed backup is repeated after this time, or at once if the settings have changed.
-const RETRY_AFTER: SignedDuration = SignedDuration::from_mins(15);
-
-/// An archive with a longer lag is reported.
-const LAG_S_MAX: u64 = 10;
-
-/// The first backup waits this long for the archiver, because only a snapshot from after its start
-/// can be continued. An archiver that needs longer is reported.
-const ARCHIVER_START: SignedDuration = SignedDuration::from_mins(2);
+const NAMES: SettingNames = SettingNames { schedule: "spec.schedule", time_zone: "spec.timeZone" };
 
 /// An audit counts for backups that were completed this long before it. Both times are rounded to
 /// seconds, and the archiver's response may be two seconds old.
@@ -105,7 +98,7 @@ pub(super) fn plan(mut observed: Observed<'_>) -> Plan<'_> {
     }
     let starts = observed.backups.iter().map(|backup| started(backup, now));
     let last = starts.max().unwrap_or(now);
-    let times = Cron::parse(&spec.schedule, spec.time_zone.as_deref()).and_then(|cron| {
+    let times = Cron::parse(&spec.schedule, spec.time_zone.as_deref(), NAMES).and_then(|cron| {
         let never = "correct spec.schedule: it matches no date in eight years";
         Ok((cron.next(last).ok_or(never)?, cron))
     });
@@ -138,7 +131,7 @@ pub(super) fn plan(mut observed: Observed<'_>) -> Plan<'_> {
 pub(super) fn started(backup: &QuorateBackup, now: Timestamp) -> Timestamp {
     let annotated = backup.annotations().get(SCHEDULED_AT);
     let is_plausible = |time: &Timestamp| {
-        time.duration_since(now) <= AHEAD_OF_OPERATOR_MAX
+        time.duration_since(now) <= AHEAD_OF_CLOCK_MAX
             && time.duration_since(created(backup)) <= AHEAD_OF_CREATION_MAX
     };
     let annotated = annotated.and_then(|time| time.parse().ok());

@@ -1,48 +1,23 @@
-//! The completed backups that the retention of a schedule deletes.
+//! The retention of a schedule, applied to its `QuorateBackup` objects.
 
 use crd::{BackupRetention, QuorateBackup};
 use k8s_openapi::jiff::Timestamp;
-
-use super::state::has_passed;
-
-/// A completed backup.
-pub(super) struct Completed<'a> {
-    pub(super) backup: &'a QuorateBackup,
-    pub(super) taken: Timestamp,
-    pub(super) is_lost: bool,
-}
+use schedule::{Completed, Retention};
 
 /// The backups that are beyond the limits at `now`. Both lists have the newest first.
-///
-/// A lost backup does not count and replaces no other. It is deleted like a good one in its place.
 pub(super) fn expired<'a>(
     retention: &BackupRetention,
-    backups: impl Iterator<Item = Completed<'a>>,
+    backups: impl Iterator<Item = Completed<&'a QuorateBackup>>,
     has_archive: bool,
     now: Timestamp,
 ) -> Vec<&'a QuorateBackup> {
-    let mut expired = Vec::new();
-    let mut next_good = None::<&QuorateBackup>;
-    let mut newer = 0;
-    let mut successor = now;
-    for candidate in backups {
-        // A cluster that is created again, perhaps empty, must not displace the last backup of the old one.
-        // Neither must a recovered one: the writes that it has lost may be in the old archive.
-        let is_replaced = next_good.is_some_and(|next| continues(next, candidate.backup));
-        // With an archive, a backup is needed for all times until the next one.
-        let covers_until = if has_archive { successor } else { candidate.taken };
-        let mut ages = retention.max_age.iter();
-        let is_old = ages.any(|age| has_passed(age, covers_until, now));
-        if is_replaced && (is_old || retention.count.is_some_and(|count| newer >= count)) {
-            expired.push(candidate.backup);
-        }
-        if !candidate.is_lost {
-            next_good = Some(candidate.backup);
-            newer += 1;
-            successor = candidate.taken;
-        }
-    }
-    expired
+    let retention = Retention {
+        count_max: retention.count.map(|count| usize::try_from(count).unwrap_or(0)),
+        // A limit that cannot be parsed never passes.
+        age_max_ms: retention.max_age.as_ref().and_then(|age| age.as_ms().ok()),
+        has_archive,
+    };
+    retention.expired(backups, continues, now)
 }
 
 /// Only neighbors are compared, because the count of recoveries starts again if a status is lost.

@@ -21,7 +21,15 @@ const TRANSITIONS_MAX: usize = 64;
 
 const FIELDS: [&str; 5] = ["minute", "hour", "day", "month", "weekday"];
 
-pub(super) struct Cron {
+/// The names of the two settings, for errors.
+#[derive(Debug, Clone, Copy)]
+pub struct SettingNames {
+    pub schedule: &'static str,
+    pub time_zone: &'static str,
+}
+
+/// A cron expression with its time zone.
+pub struct Cron {
     /// In ascending order.
     times: Vec<Time>,
     months: Vec<i8>,
@@ -31,9 +39,15 @@ pub(super) struct Cron {
 }
 
 impl Cron {
+    /// Parses five fields, or a name such as `@daily`. The default zone is UTC.
+    ///
     /// # Errors
-    /// The field of the spec that is wrong, and why.
-    pub(super) fn parse(expression: &str, zone: Option<&str>) -> Result<Self, String> {
+    /// The setting that is wrong, and why.
+    pub fn parse(
+        expression: &str,
+        zone: Option<&str>,
+        names: SettingNames,
+    ) -> Result<Self, String> {
         let expression = expression.trim().to_uppercase();
         let expression = match expression.as_str() {
             "@HOURLY" => "0 * * * *",
@@ -46,15 +60,16 @@ impl Cron {
         // As in a CronJob.
         let any = |field| if field == "?" { "*" } else { field };
         let fields: Vec<&str> = expression.split_whitespace().map(any).collect();
-        let fields: [&str; 5] = fields
-            .try_into()
-            .map_err(|_| "correct spec.schedule: expected five fields, such as \"0 3 * * *\"")?;
-        let [minutes, hours, _, months, _] = [0, 1, 2, 3, 4].map(|at| only(&fields, &[at]));
+        let fields: [&str; 5] = fields.try_into().map_err(|_| {
+            format!("correct {}: expected five fields, such as \"0 3 * * *\"", names.schedule)
+        })?;
+        let only = |positions: &[usize]| only(&fields, positions, names.schedule);
+        let [minutes, hours, _, months, _] = [0, 1, 2, 3, 4].map(|at| only(&[at]));
         let minutes = minutes?;
         let hours = hours?;
         let months = months?;
-        only(&fields, &[2])?;
-        only(&fields, &[4])?;
+        only(&[2])?;
+        only(&[4])?;
         let at = |month, hour, minute| jiff::civil::datetime(2001, month, 1, hour, minute, 0, 0);
         let minutes: Vec<i8> =
             (0..60).filter(|minute| matches(&minutes, at(1, 0, *minute))).collect();
@@ -66,15 +81,15 @@ impl Cron {
             months: (1..=12)
                 .filter(|month| matches(&months, at(*month, 0, 0)))
                 .collect(),
-            days: only(&fields, &[2, 4])?,
+            days: only(&[2, 4])?,
             zone: DateTimeParser::new().parse_time_zone(zone).map_err(|_| {
-                format!("correct spec.timeZone: {zone} is unknown; expected a name from the time zone database, such as Europe/Berlin")
+                format!("correct {}: {zone} is unknown; expected a name from the time zone database, such as Europe/Berlin", names.time_zone)
             })?,
         })
     }
 
     /// The first time of the schedule that is later than `after`.
-    pub(super) fn next(&self, after: Timestamp) -> Option<Timestamp> {
+    pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         let mut offset = self.zone.to_offset(after);
         let mut shown =
             self.first_from(offset.to_datetime(after).checked_add(1.nanosecond()).ok()?)?;
@@ -119,7 +134,7 @@ impl Cron {
 }
 
 /// Parses an expression that has the fields at these positions, and otherwise `*`.
-fn only(fields: &[&str; 5], positions: &[usize]) -> Result<Crontab, String> {
+fn only(fields: &[&str; 5], positions: &[usize], name: &str) -> Result<Crontab, String> {
     let mut kept = ["*"; 5];
     for at in positions {
         kept[*at] = fields[*at];
@@ -130,7 +145,7 @@ fn only(fields: &[&str; 5], positions: &[usize]) -> Result<Crontab, String> {
         let at = positions[0];
         let cause = error.rsplit("^ ").next().unwrap_or_default();
         format!(
-            "correct the {} {:?} in spec.schedule: {cause}; an example is \"30 */6 * * 1-5\"",
+            "correct the {} {:?} in {name}: {cause}; an example is \"30 */6 * * 1-5\"",
             FIELDS[at], fields[at]
         )
     })

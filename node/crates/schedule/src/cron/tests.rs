@@ -5,10 +5,11 @@ use testkit::Rng;
 
 use super::*;
 
+const NAMES: SettingNames = SettingNames { schedule: "spec.schedule", time_zone: "spec.timeZone" };
 const MINUTE: SignedDuration = SignedDuration::from_mins(1);
 
 fn next(expression: &str, zone: &str, after: &str) -> Option<String> {
-    let cron = Cron::parse(expression, Some(zone)).unwrap();
+    let cron = Cron::parse(expression, Some(zone), NAMES).unwrap();
     cron.next(after.parse().unwrap()).map(|time| time.to_string())
 }
 
@@ -37,7 +38,7 @@ fn no_time_is_lost_to_a_change_of_the_clock_or_of_the_year() {
 fn the_search_ends_at_the_limits_of_time() {
     for zone in ["UTC", "Pacific/Kiritimati", "America/Santiago", "-25"] {
         for expression in ["* * * * *", "0 0 L * 5L", "0 0 30 2 *", "59 23 31W 12 *"] {
-            let cron = Cron::parse(expression, Some(zone)).unwrap();
+            let cron = Cron::parse(expression, Some(zone), NAMES).unwrap();
             for days in [0, 1, 5, 40, 800] {
                 let span = SignedDuration::from_hours(24 * days);
                 for after in [Timestamp::MIN + span, Timestamp::MAX - span] {
@@ -56,7 +57,7 @@ fn an_error_is_one_line_that_names_the_field() {
         ("0 0 0 * * *", "UTC", "five fields"),
         ("@daily", "Mars/Olympus", "spec.timeZone: Mars/Olympus"),
     ] {
-        let error = Cron::parse(expression, Some(zone)).err().unwrap();
+        let error = Cron::parse(expression, Some(zone), NAMES).err().unwrap();
         assert!(error.contains(part) && !error.contains('\n'), "{error}");
     }
 }
@@ -133,7 +134,7 @@ fn the_times_are_those_of_a_clock_that_is_read_every_minute() {
             let near = zone.to_offset(center - MINUTE).to_datetime(near);
             let fields = [0, 1, 2, 3, 4].map(|at| field(random, at, near));
             let expression = fields.each_ref().map(|field| field.0.as_str()).join(" ");
-            let cron = Cron::parse(&expression, Some(name.as_str())).unwrap();
+            let cron = Cron::parse(&expression, Some(name.as_str()), NAMES).unwrap();
 
             let mut after = start + SignedDuration::from_millis(random.index(2) as i64 * 59_999);
             let mut found = cron.next(after);
@@ -181,7 +182,7 @@ fn the_times_are_those_of_cronexpr_except_for_the_end_of_december() {
         let Ok(old) = old.unwrap().find_next(after) else {
             continue;
         };
-        let cron = Cron::parse(&expression, Some(zone)).unwrap();
+        let cron = Cron::parse(&expression, Some(zone), NAMES).unwrap();
         let new = cron.next(after).unwrap().to_zoned(old.time_zone().clone());
         let was_missed = expression.contains('L') && new.month() == 12 && new.day() > 24;
         assert!(
