@@ -25,7 +25,13 @@ const OPERATOR_INTRODUCTION: &str = "\
 ## Operator
 
 The operator serves these at `/metrics` of `--metrics-bind-address`.
-The backup program serves no metrics; the operator reports on it in `quorate_operator_backup_*`.
+
+";
+
+const BACKUP_INTRODUCTION: &str = "\
+## Backups on machines
+
+[`quorate-backup schedule`](../machines/backup.md) serves these at the address of `--listen`.
 
 ";
 
@@ -71,8 +77,13 @@ pub(super) fn page(source: &Source, interface: &Interface) -> Result<String> {
     interface.expect_covered("metric quorate_", |name| rows.contains_key(name))?;
     let (operator, member): (Vec<_>, Vec<_>) =
         rows.into_values().partition(|row| row[0].starts_with("`quorate_operator_"));
+    let (backup, member): (Vec<_>, Vec<_>) =
+        member.into_iter().partition(|row| row[0].starts_with("`quorate_backup_"));
     let head = ["metric", "type", "labels", "meaning"];
-    Ok([INTRODUCTION, &table(head, &member), OPERATOR_INTRODUCTION, &table(head, &operator)]
+    let sections =
+        [(INTRODUCTION, member), (OPERATOR_INTRODUCTION, operator), (BACKUP_INTRODUCTION, backup)];
+    Ok(sections
+        .map(|(introduction, rows)| format!("{introduction}{}", table(head, &rows)))
         .concat())
 }
 

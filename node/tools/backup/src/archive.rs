@@ -57,14 +57,14 @@ const STORE_FAILURE_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct Flags {
     /// The directory in the store
     #[arg(long, value_name = "PREFIX")]
-    directory: Directory,
+    pub(crate) directory: Directory,
     /// The time between two uploads
     #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = cli::number(10..=8000_u64))]
-    interval_ms: u64,
+    pub(crate) interval_ms: u64,
     #[command(flatten)]
     pub(crate) member: member::Flags,
     #[command(flatten)]
-    store: store::Flags,
+    pub(crate) store: store::Flags,
 }
 
 /// Returns only if the store cannot be used at the start, or later for [`STORE_FAILURE_MAX`].

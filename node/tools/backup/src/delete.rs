@@ -35,22 +35,33 @@ pub(crate) struct Flags {
 
 pub(crate) fn run(flags: &Flags) -> Result<String> {
     let store = Store::open(&flags.store)?;
-    let mut histories = History::all(&store, &flags.directory)?.into_iter();
+    let count = delete(&store, &flags.directory, &flags.name, flags.abandoned)?;
+    Ok(format!("deleted the snapshot {} and {count} objects of the archive", flags.name))
+}
+
+/// Returns the number of deleted objects of the archive.
+pub(crate) fn delete(
+    store: &Store,
+    base: &Directory,
+    name: &str,
+    abandoned: bool,
+) -> Result<usize> {
+    let mut histories = History::all(store, base)?.into_iter();
     let mut count = 0;
     while let Some(History { directory, .. }) = histories.next() {
-        let (manifests, snapshots) = directory.attempts(&store, &flags.name)?;
+        let (manifests, snapshots) = directory.attempts(store, name)?;
         // A manifest goes first, because it promises a complete snapshot.
         store.delete(manifests)?;
         store.delete(snapshots)?;
-        directory.delete_unfinished(&store, &flags.name);
+        directory.delete_unfinished(store, name);
         // Only the last history can have an archiver.
         let is_last = histories.len() == 0;
-        let abandoned = || Ok(!is_last || flags.abandoned && !has_archiver(&store, &directory)?);
-        let unneeded = unneeded_revisions(&store, &directory, abandoned)?;
+        let abandoned = || Ok(!is_last || abandoned && !has_archiver(store, &directory)?);
+        let unneeded = unneeded_revisions(store, &directory, abandoned)?;
         count += unneeded.len();
         store.delete(unneeded)?;
     }
-    Ok(format!("deleted the snapshot {} and {count} objects of the archive", flags.name))
+    Ok(count)
 }
 
 /// A Pod may start long after its creation, when a schedule uses the directory again.

@@ -37,11 +37,15 @@ pub(crate) fn new_attempt(backup: &str) -> Result<String> {
 
 /// Whether a path below `snapshots/` is that of a snapshot or a manifest of this backup.
 fn belongs_to(backup: &str, file: &str) -> bool {
+    backup_of(file) == Some(backup)
+}
+
+/// The name of the backup, if a path below `snapshots/` is that of a snapshot or a manifest.
+pub(crate) fn backup_of(file: &str) -> Option<&str> {
     let of_snapshot = |extension: &&str| file.strip_suffix(extension)?.strip_suffix(".db.");
     let attempt = file.strip_suffix(".json").or_else(|| EXTENSIONS.iter().find_map(of_snapshot));
-    attempt
-        .and_then(|attempt| attempt.rsplit_once('.'))
-        .is_some_and(|(name, suffix)| name == backup && suffix.len() == 2 * ATTEMPT_BYTES)
+    let (name, suffix) = attempt?.rsplit_once('.')?;
+    (suffix.len() == 2 * ATTEMPT_BYTES).then_some(name)
 }
 
 /// The common prefix of the snapshots and revisions of one history of one cluster.
@@ -61,6 +65,11 @@ impl Directory {
         Some((directory.into(), file.rsplit_once(".db.")?.0))
     }
 
+    /// A directory in this one.
+    pub(crate) fn child(&self, name: &str) -> Self {
+        format!("{}/{name}", self.0).as_str().into()
+    }
+
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
@@ -69,7 +78,7 @@ impl Directory {
         format!("{}/revisions", self.0)
     }
 
-    fn snapshots(&self) -> String {
+    pub(crate) fn snapshots(&self) -> String {
         format!("{}/snapshots", self.0)
     }
 
@@ -201,7 +210,7 @@ pub(crate) fn read_unless_damaged<T: DeserializeOwned>(
 }
 
 /// The description of a snapshot. It is written after the snapshot was verified.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Manifest {
     pub(crate) key: String,

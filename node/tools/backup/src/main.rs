@@ -6,9 +6,11 @@
 //!   restore   a snapshot, and the revisions after it ──▶ the data directory of a new cluster
 //!   check     whether the store still has snapshots
 //!   delete    a snapshot, and the revisions that no other snapshot needs
+//!   schedule  runs save, archive and delete at their times, as a service without the operator
+//!   list      the backups that schedule has saved
 //! ```
 //!
-//! The operator runs each command in a Pod. The program does not use the API server: it serves its
+//! The operator runs the first five in Pods. The program does not use the API server: it serves its
 //! progress over HTTP, and writes its result to a file. Every command may be killed and run again.
 //!
 //! The commands are synchronous, because compression and the database are. One more thread drives
@@ -18,7 +20,9 @@
 mod advice;
 mod archive;
 mod audit;
+mod catalog;
 mod check;
+mod choice;
 mod codec;
 mod delete;
 mod download;
@@ -27,23 +31,27 @@ mod encryption;
 mod fuzz;
 mod head;
 mod history;
+mod http;
 mod layout;
 mod leases;
+mod list;
 mod progress;
 mod replay;
 mod restore;
 mod save;
+mod service;
 mod signed;
 mod snapshot;
 mod store;
 mod target;
+mod variables;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::progress::Progress;
@@ -57,7 +65,7 @@ const TERMINATED: i32 = 143;
 struct Flags {
     #[command(subcommand)]
     command: Command,
-    /// Serve the progress as JSON over HTTP at this address
+    /// Serve the progress as JSON over HTTP at this address; for schedule, the metrics
     #[arg(long, global = true, value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
     /// Write the result or the error also to this file
@@ -77,20 +85,34 @@ enum Command {
     Delete(delete::Flags),
     /// List those of the given snapshots that the store has lost
     Check(check::Flags),
+    /// Save backups at the times of a schedule, delete old ones, and archive the revisions between them
+    #[command(after_help = variables::HELP)]
+    Schedule(service::Flags),
+    /// List the backups of a schedule
+    #[command(after_help = variables::HELP)]
+    List(list::Flags),
 }
 
 #[expect(clippy::print_stdout, reason = "the output of the command")]
 fn main() -> ExitCode {
-    let flags = Flags::parse();
+    let arguments = std::env::args_os().collect();
+    let arguments = variables::insert(&Flags::command(), arguments, std::env::vars_os());
+    let flags = Flags::parse_from(arguments.unwrap_or_else(|error| error.exit()));
     // Other errors, such as an unreadable certificate, are retried with the connection.
     if let Command::Save(save::Flags { member, .. })
-    | Command::Archive(archive::Flags { member, .. }) = &flags.command
+    | Command::Archive(archive::Flags { member, .. })
+    | Command::Schedule(service::Flags { member, .. }) = &flags.command
         && let Err(error) = member.target()
         && let Some(usage) = error.downcast_ref::<clap::Error>()
     {
         usage.exit();
     }
-    let result = run(&flags).map_err(|error| one_line(&error));
+    let result = run(flags.command, flags.listen).map_err(|error| {
+        if let Some(usage) = error.downcast_ref::<clap::Error>() {
+            usage.exit();
+        }
+        variables::with_their_names(one_line(&error))
+    });
     let (Ok(text) | Err(text)) = &result;
     if let Some(file) = &flags.result_file
         && let Err(error) = std::fs::write(file, text)
@@ -106,7 +128,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn run(flags: &Flags) -> Result<String> {
+fn run(command: Command, listen: Option<SocketAddr>) -> Result<String> {
     hide_files_from_others();
     tls::install_for_libraries();
     let runtime = replica::runtime()?;
@@ -119,15 +141,17 @@ fn run(flags: &Flags) -> Result<String> {
         std::process::exit(TERMINATED);
     });
     let progress = Progress::default();
-    if let Some(address) = flags.listen {
+    if let Some(address) = listen.filter(|_| !matches!(command, Command::Schedule(_))) {
         progress.serve(address)?;
     }
-    match &flags.command {
-        Command::Save(flags) => save::run(flags, &progress),
-        Command::Archive(flags) => archive::run(flags, &progress),
-        Command::Restore(flags) => restore::run(flags, &progress),
-        Command::Delete(flags) => delete::run(flags),
-        Command::Check(flags) => check::run(flags),
+    match command {
+        Command::Save(flags) => save::run(&flags, &progress),
+        Command::Archive(flags) => archive::run(&flags, &progress),
+        Command::Restore(flags) => restore::run(&flags, &progress),
+        Command::Delete(flags) => delete::run(&flags),
+        Command::Check(flags) => check::run(&flags),
+        Command::Schedule(flags) => service::run(flags, listen, &progress),
+        Command::List(flags) => list::run(&flags),
     }
 }
 

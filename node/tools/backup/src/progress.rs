@@ -1,24 +1,17 @@
 //! The progress of a command, in the log and over HTTP.
 
 use std::io::{self, Read};
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use replica::wait;
 use serde_json::json;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::{TcpListener, TcpStream};
 
+use crate::http;
 use crate::layout::Head;
-
-/// A connection is closed after this time.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The rest of a longer request is not read.
-const REQUEST_BYTES_MAX: u64 = 8 << 10;
 
 #[derive(Clone, Default)]
 pub(crate) struct Progress(Arc<Mutex<State>>);
@@ -72,25 +65,8 @@ impl Progress {
 
     /// Responds to every request with the progress.
     pub(crate) fn serve(&self, address: SocketAddr) -> Result<()> {
-        // As for a member, 0.0.0.0 includes the addresses of IPv6, if the node supports it.
-        let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()));
-        let both = address.ip().is_unspecified().then_some(both);
-        let addresses: Vec<SocketAddr> = both.into_iter().chain([address]).collect();
-        let listener = wait(TcpListener::bind(addresses.as_slice()))
-            .with_context(|| format!("cannot listen on {address}"))?;
         let progress = self.clone();
-        tokio::spawn(async move {
-            loop {
-                let Ok((stream, _)) = listener.accept().await else {
-                    // There are too many connections; they end within this time.
-                    tokio::time::sleep(REQUEST_TIMEOUT).await;
-                    continue;
-                };
-                let response = respond(stream, progress.json());
-                tokio::spawn(tokio::time::timeout(REQUEST_TIMEOUT, response));
-            }
-        });
-        Ok(())
+        http::serve(address, "application/json", move || progress.json())
     }
 
     fn json(&self) -> String {
@@ -109,13 +85,6 @@ impl Progress {
             "history": state.history})
         .to_string()
     }
-}
-
-async fn respond(mut stream: TcpStream, body: String) -> io::Result<()> {
-    let mut lines = BufReader::new((&mut stream).take(REQUEST_BYTES_MAX)).lines();
-    while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
-    let response = format!("HTTP/1.0 200 OK\r\nContent-Type: application/json\r\n\r\n{body}");
-    stream.write_all(response.as_bytes()).await
 }
 
 struct Counting<R>(R, Progress);

@@ -16,6 +16,10 @@ use replica::database::Database;
 use replica::directory::NewDirectory;
 use serde_json::json;
 
+use crate::catalog::Catalog;
+use crate::choice;
+use crate::codec::hex;
+use crate::encryption::random;
 use crate::layout::{Directory, Manifest};
 use crate::progress::Progress;
 use crate::snapshot;
@@ -28,11 +32,17 @@ const REVISION_INCREASE: i64 = 1_000_000_000;
 #[derive(Debug, Args)]
 pub(crate) struct Flags {
     /// The key of the snapshot in the store: a backup, or a file of `etcdctl snapshot save`
-    #[arg(long, value_name = "KEY")]
-    snapshot: String,
+    #[arg(long, value_name = "KEY", requires = "sha256", required_unless_present = "directory")]
+    snapshot: Option<String>,
     /// The checksum of that object, as printed by sha256sum
-    #[arg(long, value_name = "HEX")]
-    sha256: String,
+    #[arg(long, value_name = "HEX", requires = "snapshot")]
+    sha256: Option<String>,
+    /// Without --snapshot, choose one in this directory of `schedule`
+    #[arg(long, value_name = "PREFIX")]
+    directory: Option<Directory>,
+    /// Use the backup with this name in that directory, as printed by `list`
+    #[arg(long, value_name = "NAME", conflicts_with = "snapshot")]
+    backup: Option<String>,
     /// Apply archived revisions up to this one
     #[arg(long, group = "target")]
     revision: Option<i64>,
@@ -51,9 +61,9 @@ pub(crate) struct Flags {
     /// The peer URLs of the new member, separated by commas
     #[arg(long, value_name = "LIST", value_delimiter = ',', required = true)]
     initial_advertise_peer_urls: Vec<String>,
-    /// A text that no other cluster has used; the new IDs are derived from it
+    /// A text that no other cluster has used; the new IDs are derived from it [default: a random one]
     #[arg(long, value_name = "TEXT")]
-    initial_cluster_token: String,
+    initial_cluster_token: Option<String>,
     /// If auth is enabled in the snapshot, add this user with the root role and without a password
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     root_user: Option<String>,
@@ -69,28 +79,42 @@ impl Flags {
         let revision = self.revision.map(Target::Revision);
         revision.or(self.time.map(Target::Time)).or(self.latest.then_some(Target::Latest))
     }
+
+    /// The key and the checksum of the snapshot.
+    fn snapshot(&self, store: &Store, progress: &Progress) -> Result<(String, String)> {
+        if let Some(given) = self.snapshot.clone().zip(self.sha256.clone()) {
+            return Ok(given);
+        }
+        let base = self.directory.as_ref().context("set --snapshot or --directory")?;
+        let catalogs = Catalog::of_all_clusters(store, base)?;
+        let backup = choice::choose(&catalogs, self.backup.as_deref(), self.target())?;
+        progress.step(format!("restoring from {}", backup.name));
+        Ok((backup.manifest.key.clone(), backup.manifest.sha256.clone()))
+    }
 }
 
 /// Returns the restored revision and its time as JSON, unless the data is restored already.
 pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     let urls = &flags.initial_advertise_peer_urls;
-    let token = &flags.initial_cluster_token;
-    let directory = NewDirectory::new(&flags.data_dir, &flags.name, urls, token)?;
+    // With the ID of an earlier cluster, the backups of the new one would go to that one's directory.
+    let token = flags.initial_cluster_token.clone().unwrap_or(hex(random::<16>()?));
+    let directory = NewDirectory::new(&flags.data_dir, &flags.name, urls, &token)?;
     let finished = flags.data_dir.join("member");
     if finished.try_exists()? {
         return check_restored(&finished, directory.member());
     }
     progress.step("connecting to the store");
     let store = Store::open(&flags.store)?;
-    let replay = flags.target().map(|target| target::plan(&store, &flags.snapshot, target));
+    let (key, sha256) = flags.snapshot(&store, progress)?;
+    let replay = flags.target().map(|target| target::plan(&store, &key, target));
     let replay = replay.transpose()?;
 
     let file = directory.prepare()?;
-    let mut database = snapshot::download(&store, &flags.snapshot, &flags.sha256, &file, progress)?;
+    let mut database = snapshot::download(&store, &key, &sha256, &file, progress)?;
     adapt_auth(&mut database.writer, flags)?;
     let time = match replay {
         Some(replay) => Some(replay.run(&store, &mut database, progress)?),
-        None => snapshot_time(&store, &flags.snapshot),
+        None => snapshot_time(&store, &key),
     };
 
     progress.step("writing the data directory");

@@ -42,17 +42,17 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) struct Flags {
     /// The directory in the store
     #[arg(long, value_name = "PREFIX")]
-    directory: Directory,
+    pub(crate) directory: Directory,
     /// The name of the snapshot; an existing one is reported and not replaced
     #[arg(long)]
-    name: String,
+    pub(crate) name: String,
     /// A directory with space for one copy of the database
     #[arg(long, value_name = "DIRECTORY", default_value_os_t = std::env::temp_dir())]
-    scratch_dir: PathBuf,
+    pub(crate) scratch_dir: PathBuf,
     #[command(flatten)]
     pub(crate) member: member::Flags,
     #[command(flatten)]
-    store: store::Flags,
+    pub(crate) store: store::Flags,
 }
 
 /// The facts about a snapshot that was received from a member.

@@ -41,6 +41,7 @@ mod proxies;
 mod recover;
 mod released;
 mod replace;
+mod scheduled_backups;
 mod self_repair;
 mod sick_members;
 mod signs;

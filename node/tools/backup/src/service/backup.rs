@@ -1,0 +1,82 @@
+//! One backup of the service, and then its retention.
+//!
+//! Nothing is deleted at any other time, so a backup that was just verified always remains.
+
+use anyhow::{Context as _, Result, ensure};
+use jiff::{SignedDuration, Timestamp};
+
+use super::flags::Flags;
+use super::plan::Rules;
+use crate::catalog::{self, Catalog};
+use crate::delete::delete;
+use crate::history::History;
+use crate::layout::backup_of;
+use crate::progress::Progress;
+use crate::save;
+use crate::store::Store;
+
+/// An upload without a manifest is deleted after this time. Until then, another machine may still
+/// be verifying it.
+const UNVERIFIED_AGE_MAX: SignedDuration = SignedDuration::from_hours(24);
+
+pub(super) fn run(
+    flags: Flags,
+    rules: &Rules,
+    cluster_id: &str,
+    progress: &Progress,
+) -> Result<String> {
+    let Flags { directory: base, scratch_dir, member, store: store_flags, .. } = flags;
+    let store = Store::open(&store_flags)?;
+    let before = Catalog::read(&store, &base, cluster_id, None)?;
+    check_key(&before, &store)?;
+    let directory = base.child(cluster_id);
+    let name = catalog::new_name(Timestamp::now())?;
+    let save = save::Flags { directory, name, scratch_dir, member, store: store_flags };
+    save::run(&save, progress)?;
+
+    let catalog = Catalog::read(&store, &base, cluster_id, Some(&before))?;
+    let name = &save.name;
+    let saved = catalog.good().find(|backup| backup.name == *name).with_context(|| {
+        format!("the store does not list the new backup {name}; check what deletes its objects")
+    })?;
+    let result = format!("saved and verified revision {}: {name}", saved.manifest.revision);
+    apply_retention(&store, &save, rules, &catalog, progress)
+        .with_context(|| format!("{result}; but old backups cannot be deleted"))?;
+    Ok(result)
+}
+
+/// With a key for each machine, the key that the user has kept would open only some backups, and
+/// the others would displace them.
+pub(super) fn check_key(catalog: &Catalog, store: &Store) -> Result<()> {
+    let newest = catalog.good().next();
+    ensure!(
+        newest.is_none_or(|newest| newest.manifest.key_id == store.codec.key_id()),
+        "the backups in this directory have another encryption key; use the same key on all machines, and a new directory for a new key"
+    );
+    Ok(())
+}
+
+fn apply_retention(
+    store: &Store,
+    saved: &save::Flags,
+    rules: &Rules,
+    catalog: &Catalog,
+    progress: &Progress,
+) -> Result<()> {
+    let now = Timestamp::now();
+    let is_left = |name: &str| {
+        catalog::time_in(name).is_some_and(|time| now.duration_since(time) > UNVERIFIED_AGE_MAX)
+    };
+    let expired = rules.expired(catalog, now).into_iter().map(|backup| &backup.name);
+    let unverified = catalog.unverified.iter().filter(|name| is_left(name));
+    // In an idle cluster, a backup from a clock that was ahead sorts before the new one.
+    for name in expired.chain(unverified).filter(|name| **name != saved.name) {
+        progress.step(format!("deleting {name}"));
+        delete(store, &saved.directory, name, false)?;
+    }
+    for history in History::all(store, &saved.directory)? {
+        let snapshots = history.directory.snapshots();
+        store.delete_unfinished(&snapshots, |file| backup_of(file).is_some_and(is_left));
+    }
+    Ok(())
+}

@@ -1,0 +1,99 @@
+//! The settings file of the packages: `QUORATE_BACKUP_SOME_FLAG` for `--some-flag` of `schedule`.
+//!
+//! systemd turns the file into variables, so one file also has those for the members and for the
+//! store's credentials. `list` and `restore` take the settings that they share with `schedule`.
+
+use std::ffi::OsString;
+
+use clap::{Arg, Command};
+
+pub(crate) const HELP: &str = "Each flag is also a variable: QUORATE_BACKUP_SOME_FLAG for --some-flag. \
+    schedule, list and restore read these variables.";
+
+const PREFIX: &str = "QUORATE_BACKUP_";
+
+const COMMANDS: [&str; 3] = ["schedule", "list", "restore"];
+
+/// The operator's fields that the errors of a store name, and their variables without the prefix.
+const FIELDS: [(&str, &str); 6] = [
+    ("store.s3.endpoint", "STORE_ENDPOINT"),
+    ("store.s3.bucket", "STORE"),
+    ("store.s3.region", "S3_REGION"),
+    ("store.s3.pathStyle", "S3_PATH_STYLE"),
+    ("store.s3.caSecretName", "STORE_CA_FILE"),
+    ("store.encryptionSecretName", "ENCRYPTION_KEY_FILE"),
+];
+
+/// Inserts the flags of the variables before the other flags of the command, which therefore have
+/// precedence. An empty variable is not set.
+pub(crate) fn insert(
+    program: &Command,
+    mut arguments: Vec<OsString>,
+    variables: impl Iterator<Item = (OsString, OsString)>,
+) -> Result<Vec<OsString>, clap::Error> {
+    let mut commands = arguments.iter().map(|argument| program.find_subcommand(argument));
+    let found = commands.by_ref().enumerate().skip(1).find_map(|(at, found)| Some((at, found?)));
+    let found = found.filter(|(_, command)| COMMANDS.contains(&command.get_name()));
+    let Some(((at, command), schedule)) = found.zip(program.find_subcommand(COMMANDS[0])) else {
+        return Ok(arguments);
+    };
+    let is_schedule = command.get_name() == schedule.get_name();
+    let mut flags = Vec::new();
+    for (name, value) in variables.filter(|(_, value)| !value.is_empty()) {
+        let name = name.to_string_lossy();
+        let Some(long) = name.strip_prefix(PREFIX) else { continue };
+        let long = long.to_lowercase().replace('_', "-");
+        let setting = find(schedule, &long).or_else(|| find(program, &long));
+        match setting.filter(|flag| !flag.is_hide_set() && long != "now") {
+            // A mistyped name must not switch off the encryption or the archive unnoticed.
+            None if is_schedule => {
+                return Err(cli::usage(format!(
+                    "{name} is no setting; expected {PREFIX} and the name of a flag, such as {PREFIX}RETENTION_COUNT"
+                )));
+            }
+            Some(flag) if is_schedule || find(command, &long).is_some() => {
+                flags.extend(argument(flag, &long, &name, value)?);
+            }
+            _ => {}
+        }
+    }
+    arguments.splice(at + 1..at + 1, flags);
+    Ok(arguments)
+}
+
+/// An error for a user of the variables, who has no custom resource.
+pub(crate) fn with_their_names(error: String) -> String {
+    if std::env::var_os(format!("{PREFIX}STORE")).is_none() {
+        return error;
+    }
+    FIELDS.iter().fold(error, |error, (field, name)| {
+        let name = format!("{PREFIX}{name}");
+        error.replace(&format!("the Secret in {field}"), &name).replace(field, &name)
+    })
+}
+
+fn find<'a>(command: &'a Command, long: &str) -> Option<&'a Arg> {
+    command.get_arguments().find(|flag| {
+        let mut names = flag.get_all_aliases().into_iter().flatten().chain(flag.get_long());
+        names.any(|name| name == long)
+    })
+}
+
+fn argument(
+    flag: &Arg,
+    long: &str,
+    name: &str,
+    value: OsString,
+) -> Result<Option<OsString>, clap::Error> {
+    let mut argument = OsString::from(format!("--{long}"));
+    if flag.get_action().takes_values() {
+        argument.push("=");
+        argument.push(value);
+        return Ok(Some(argument));
+    }
+    match value.to_str() {
+        Some("true") => Ok(Some(argument)),
+        Some("false") => Ok(None),
+        _ => Err(cli::usage(format!("{name} is {value:?}, expected true or false"))),
+    }
+}

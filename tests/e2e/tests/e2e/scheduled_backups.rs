@@ -1,0 +1,263 @@
+//! `quorate-backup schedule`, with the variables of the packages' settings file.
+//!
+//! `tests/release/test_backups.py` runs it under systemd.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::Value;
+use testkit::process::Log;
+use testkit::{
+    Cluster, Kind, Member, Process, Spec, eventually, initial_cluster, ports, report_skipped_test,
+    required_metric, tool,
+};
+
+const DEADLINE: Duration = Duration::from_secs(90);
+
+#[test]
+fn a_second_machine_takes_over_and_a_point_in_time_is_restored() {
+    takes_over_and_restores(Kind::Quorate);
+}
+
+#[test]
+fn etcd_is_saved_and_restored_too() {
+    takes_over_and_restores(Kind::Etcd);
+}
+
+fn takes_over_and_restores(kind: Kind) {
+    let Some(mut cluster) = start(kind) else { return };
+    let mut site = Site::new(&cluster);
+    site.set("ARCHIVE", "true");
+    site.set("RETENTION_COUNT", "2");
+    site.set_key("a key that only this test uses, of 32 bytes");
+    let mut first = site.service("a");
+    first.await_log("saved and verified revision 1");
+    let second = site.service("b");
+    second.await_log("standing by: \"a\"");
+    second.await_metric("last_success_timestamp_seconds", |time| time > 0.0);
+    assert_eq!(site.backups().len(), 1);
+
+    first.process.kill();
+    second.await_metric("active", |active| active == 1.0);
+    second.await_log("archiving the revisions");
+    cluster.etcdctl().ok(&["put", "key", "kept"]);
+    site.await_archive(2);
+    let time = format!("--time={}", site.head()["time"].as_str().unwrap());
+    cluster.etcdctl().ok(&["del", "key"]);
+    site.await_archive(3);
+    site.ok(&["schedule", "--now"]);
+    cluster.members[0].kill();
+    second.await_metric("failing", |failing| failing == 1.0);
+    let old = site.backups();
+    assert_eq!(old.len(), 2);
+
+    // The new cluster has the address of the old one, and the service continues to run.
+    let lost = &cluster.members[0];
+    let urls = (lost.client_url.clone(), lost.peer_url.clone());
+    let mut member = Member::new(kind, "new", urls.0, urls.1, cluster.dir());
+    let [name, data_dir, peer_urls, _token] = member.restore_flags("");
+    site.ok(&["restore", &name, &data_dir, &peer_urls, &time]);
+    member.configure([initial_cluster([&member])]);
+    member.start();
+    assert_eq!(member.etcdctl().ok(&["get", "key"]), "key\nkept\n");
+    second.await_log("saved and verified");
+    site.ok(&["schedule", "--now", "--retention-count=1"]);
+    let all = site.backups();
+    assert_eq!((all.len(), &all[1..]), (3, &old[..]), "only the new cluster's backups expire");
+    let elsewhere = format!("--data-dir={}", site.path("other").display());
+    let restore = ["restore", &name, &elsewhere, &peer_urls, "--latest"];
+    site.fails(&restore, 1, "choose with --backup");
+    assert!(site.ok(&[&restore[..], &["--backup", &old[1]]].concat()).contains("\"revision\":3"));
+}
+
+#[test]
+fn missed_times_cause_one_backup_and_a_machine_that_fails_yields() {
+    let Some(cluster) = start(Kind::Quorate) else { return };
+    let mut site = Site::new(&cluster);
+    site.set("SCHEDULE", "@yearly");
+    site.set("RETENTION_COUNT", "1");
+    site.ok(&["schedule", "--now"]);
+    let snapshots = site.cluster_dir().join("snapshots");
+    let mut files = files(&snapshots).into_iter();
+    let file = files.find(|file| file.extension().unwrap() == "json").unwrap();
+    let mut manifest: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    manifest["time"] = "2020-06-01T00:00:00Z".into();
+    fs::write(&file, manifest.to_string()).unwrap();
+    let old = site.backups();
+    let abandoned = "scheduled-20200101-000000-0123abcd.0123abcd.db.gz";
+    let left = [abandoned.to_owned(), format!("{abandoned}#1")];
+    let foreign = [
+        "by-hand.0123abcd.db.gz".to_owned(),
+        "scheduled-20200102-000000-0123abcd.0123abcd.json".to_owned(),
+    ];
+    for name in left.iter().chain(&foreign) {
+        fs::write(snapshots.join(name), "{}").unwrap();
+    }
+
+    site.set("SCRATCH_DIR", "/nonexistent");
+    let broken = site.service("a");
+    broken.await_log("the backup has failed: cannot use the scratch directory");
+    broken.await_metric("failing", |failing| failing == 1.0);
+    broken.await_metric("last_success_timestamp_seconds", |time| time == 1_590_969_600.0);
+    assert_eq!(site.backups(), old);
+    site.set("SCRATCH_DIR", "");
+    let working = site.service("b");
+    working.await_log("the backup is complete");
+    broken.await_metric("last_success_timestamp_seconds", |time| time > 1_590_969_600.0);
+    assert_eq!(working.log.text().matches("starting a backup").count(), 1);
+    let new = site.backups();
+    assert!(new.len() == 1 && new != old, "{new:?}");
+    assert!(left.iter().all(|name| !snapshots.join(name).exists()));
+    assert!(foreign.iter().all(|name| snapshots.join(name).exists()));
+
+    site.set_key("a key that only this machine has, of 32 bytes");
+    site.fails(&["schedule", "--now"], 1, "use the same key on all machines");
+}
+
+#[test]
+fn an_invalid_setting_is_named_and_prevents_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, value, expected) in [
+        ("RETENTION_CUONT", "3", "QUORATE_BACKUP_RETENTION_CUONT is no setting"),
+        ("NOW", "true", "is no setting"),
+        ("ARCHIVE", "yes", "expected true or false"),
+        ("RETENTION_COUNT", "0", "expected a number from 1"),
+        ("RETENTION_MAX_AGE", "30", "such as 30d"),
+        ("RETENTION_MAX_AGE", "-1d", "such as 30d"),
+        ("SCHEDULE", "0 25 * * *", "correct the hour"),
+        ("SCHEDULE", "0 3 30 2 *", "matches no date"),
+        ("TIME_ZONE", "Mars/Olympus", "Mars/Olympus is unknown"),
+        ("STORE", "", "--store"),
+    ] {
+        let mut site = Site::at(dir.path(), "http://127.0.0.1:1");
+        site.set(name, value);
+        site.fails(&["schedule", "--now"], 2, expected);
+    }
+}
+
+fn start(kind: Kind) -> Option<Cluster> {
+    let cluster = tool("etcdctl").and_then(|_| Cluster::start(&Spec::of(kind, 1)));
+    if cluster.is_none() {
+        report_skipped_test("scheduled backups", "etcd is missing; run `make tools`");
+    }
+    cluster
+}
+
+fn files(dir: &Path) -> Vec<PathBuf> {
+    fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect()
+}
+
+/// A store in a directory, and the settings of the machines.
+struct Site {
+    dir: PathBuf,
+    variables: Vec<(String, String)>,
+}
+
+struct Service {
+    process: Process,
+    log: Log,
+    metrics: String,
+}
+
+impl Site {
+    fn new(cluster: &Cluster) -> Self {
+        Self::at(cluster.dir(), &cluster.members[0].client_url)
+    }
+
+    fn at(dir: &Path, endpoint: &str) -> Self {
+        let variables = vec![("ETCDCTL_ENDPOINTS".to_owned(), endpoint.to_owned())];
+        let mut site = Self { dir: dir.to_owned(), variables };
+        let store = site.path("store");
+        fs::create_dir_all(&store).unwrap();
+        site.set("STORE", store.to_str().unwrap());
+        site.set("DIRECTORY", "orders");
+        site.set("SCHEDULE", "0 0 29 2 *");
+        site.set("INTERVAL_MS", "250");
+        site
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.join(name)
+    }
+
+    fn set(&mut self, name: &str, value: &str) {
+        self.variables.push((format!("QUORATE_BACKUP_{name}"), value.to_owned()));
+    }
+
+    fn set_key(&mut self, key: &str) {
+        let file = self.path("key");
+        fs::write(&file, key).unwrap();
+        self.set("ENCRYPTION_KEY_FILE", file.to_str().unwrap());
+    }
+
+    fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(testkit::quorate().with_file_name("quorate-backup"));
+        command.env_clear().env("TMPDIR", &self.dir).envs(self.variables.clone()).args(arguments);
+        command
+    }
+
+    #[track_caller]
+    fn ok(&self, arguments: &[&str]) -> String {
+        let output = self.command(arguments).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    #[track_caller]
+    fn fails(&self, arguments: &[&str], code: i32, expected: &str) {
+        let output = self.command(arguments).output().unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(code) && errors.contains(expected), "{errors}");
+    }
+
+    fn service(&self, machine: &str) -> Service {
+        let metrics = format!("127.0.0.1:{}", ports::free());
+        let mut log = Log::new(self.path(&format!("{machine}.log")));
+        let mut command = self.command(&["schedule", "--machine", machine]);
+        let process =
+            Process::spawn_logged(command.env("QUORATE_BACKUP_LISTEN", &metrics), &mut log);
+        Service { process, log, metrics }
+    }
+
+    /// The names of the good backups, newest first.
+    fn backups(&self) -> Vec<String> {
+        let list = self.ok(&["list"]);
+        let good = list.lines().filter(|line| line.ends_with("verified"));
+        good.map(|line| line.split_whitespace().next().unwrap().to_owned()).collect()
+    }
+
+    /// The directory of the only cluster.
+    fn cluster_dir(&self) -> PathBuf {
+        files(&self.path("store/orders")).remove(0)
+    }
+
+    fn head(&self) -> Value {
+        let head = fs::read(self.cluster_dir().join("revisions/head.json"));
+        serde_json::from_slice(&head.unwrap_or_default()).unwrap_or_default()
+    }
+
+    fn await_archive(&self, revision: i64) {
+        eventually("the archive", DEADLINE, || {
+            let head = self.head();
+            (head["revision"] == revision).then_some(()).ok_or(head.to_string())
+        });
+    }
+}
+
+impl Service {
+    fn await_log(&self, text: &str) {
+        eventually(text, DEADLINE, || {
+            let log = self.log.text();
+            log.contains(text).then_some(()).ok_or(log)
+        });
+    }
+
+    fn await_metric(&self, name: &str, holds: impl Fn(f64) -> bool) {
+        eventually(name, DEADLINE, || {
+            let value = required_metric(&self.metrics, &format!("quorate_backup_{name}"));
+            holds(value).then_some(()).ok_or_else(|| format!("{value}\n{}", self.log.text()))
+        });
+    }
+}
