@@ -25,11 +25,13 @@
 #   make bench-backup
 #                 backup and restore of 1 GB next to etcd's tools
 #   make images   OCI layouts of quorate and quorate-operator, at target/images
-#   make release  archives, .deb and .rpm for amd64 and arm64, at target/dist; ARGS="--quick amd64" builds faster
+#   make release  archives, .deb and .rpm for amd64 and arm64, at target/dist; ARGS="--quick amd64" builds faster;
+#                 QUORATE_SIGNING_KEY=FINGERPRINT signs the checksums with GnuPG
 #   make image-etcd
 #                 the image with etcd's conventions, at target/images; needs the tools of `make release`
 #   make test-release
-#                 checks the files in target/dist, the packages under systemd in containers; needs Debian and root
+#                 checks the files in target/dist, the packages under systemd in containers; needs Debian and root;
+#                 ARCHITECTURES=amd64 if only that was built; ARGS selects tests by parts of their names
 #
 # These start a whole Kubernetes of three nodes on this machine, and remove it afterwards. They need Linux and root.
 #
@@ -139,7 +141,7 @@ release: need-rust need-go
 	@cargo xtask release $(ARGS)
 
 test-release: need-rust need-go
-	@cargo xtask tools etcd-last-release
+	@cargo xtask tools etcd etcd-last-release s3 cyclonedx
 	@tests/release/run.sh $(TARGET) $(ARGS)
 
 # Only a KUBECONFIG on make's own command line is used: one from the environment may point to a cluster that must not

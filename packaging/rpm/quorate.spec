@@ -24,6 +24,7 @@ Obsoletes: etcd < 3.8
 Quorate has the client API, the peer protocol and the files of etcd.
 This package takes the place of the package etcd, with its unit, user, settings
 and data. It contains etcdctl and etcdutl of the etcd project.
+quorate-backup.service saves scheduled backups of Quorate or etcd.
 
 %install
 cp -a "%{tree}/." "%{buildroot}"
@@ -70,11 +71,13 @@ getent group etcd >/dev/null || groupadd --system etcd
 getent passwd etcd >/dev/null || useradd --system --gid etcd --home-dir /var/lib/etcd --shell /sbin/nologin etcd
 [ -e /var/lib/etcd ] || install -d -m 700 -o etcd -g etcd /var/lib/etcd
 [ -e /etc/etcd/etcd.conf ] || install -D -m 644 /usr/share/quorate/settings /etc/etcd/etcd.conf
+[ -e /etc/quorate/backup.conf ] || install -D -m 600 /usr/share/quorate/backup.conf /etc/quorate/backup.conf
 if [ -e %{state}/enabled ]; then
     systemctl --quiet --no-reload enable etcd.service
 fi
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
+    systemctl try-restart quorate-backup.service || true
 fi
 if [ -e %{state}/active ]; then
     # The start waits for a quorum, and goes on after the time limit.
@@ -82,11 +85,12 @@ if [ -e %{state}/active ]; then
 fi
 rm -rf %{state}
 
-# The data, its user and its settings stay.
+# The data, its user and its settings stay. So do the backups and their key.
 %preun
 if [ "$1" = 0 ]; then
-    systemctl --quiet --no-reload disable etcd.service || true
+    systemctl --quiet --no-reload disable etcd.service quorate-backup.service || true
     if [ -d /run/systemd/system ]; then
+        systemctl stop quorate-backup.service quorate-backup-now.service || true
         systemctl stop etcd.service || true
     fi
 fi
@@ -99,14 +103,14 @@ fi
 %files
 %defattr(-, root, root, -)
 /usr/bin/*
-/usr/lib/systemd/system/etcd.service
+/usr/lib/systemd/system/*.service
 /usr/share/quorate
 /usr/share/bash-completion/completions/quorate
 /usr/share/fish/vendor_completions.d/quorate.fish
 /usr/share/zsh/site-functions/_quorate
 %doc /usr/share/man/man1/*
 %license /usr/share/doc/quorate/LICENSE*
-%doc /usr/share/doc/quorate/standalone.md
+%doc /usr/share/doc/quorate/*.md
 %dir /usr/share/doc/quorate
 # Listed so that it stays when etcd is erased. rpm neither writes nor removes it.
 %ghost %config(noreplace) %attr(644, root, root) /etc/etcd/etcd.conf

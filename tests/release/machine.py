@@ -23,7 +23,7 @@ class Machine:
         self.process = subprocess.Popen(
             ["sh", "-ec", enter, cgroup, "unshare", *namespaces]
             + ["--fork", "--kill-child", Path(__file__).with_name("boot.sh")]
-            + [self.name, CACHED_TOOLS / "debian-12-root", tempfile.mkdtemp()],
+            + [self.name, CACHED_TOOLS / "debian-12-root-2", tempfile.mkdtemp()],
             stdin=subprocess.DEVNULL,
         )
         test.addCleanup(self.power_off)
@@ -61,6 +61,10 @@ class Machine:
         """Kills all processes of the machine."""
         self.process.kill()
         self.process.wait()
+        # The kernel removes the link later, and until then it would answer for the address.
+        if hasattr(self, "pid"):
+            link = ["ip", "link", "delete", f"to{self.pid}"]
+            subprocess.run(link, capture_output=True, check=False)
 
     def _systemd(self) -> str:
         """The process ID of systemd. Before it runs, the container still has the host's files."""
@@ -79,4 +83,12 @@ class Machine:
         run("ip", "link", "add", f"to{self.pid}", "up", "master", BRIDGE, *peer)
         inside = ["nsenter", "--net", "--target", self.pid, "ip"]
         run(*inside, "address", "add", f"192.0.2.{number}/24", "dev", "eth0")
-        run(*inside, "link", "set", "eth0", "up")
+        run(
+            *inside,
+            "link",
+            "set",
+            "eth0",
+            "address",
+            f"02:00:00:00:00:{number:02}",
+            "up",
+        )

@@ -14,13 +14,14 @@ fail() {
 
 [ -f "$target/dist/SHA256SUMS" ] || fail "$target/dist has no release; run make release"
 [ "$(id -u) $(uname -m)" = "0 x86_64" ] || fail "the containers need root on an amd64 machine"
-for need in mmdebstrap:mmdebstrap qemu-aarch64:qemu-user rpmbuild:rpm ip:iproute2 python3:python3; do
+for need in mmdebstrap:mmdebstrap qemu-aarch64:qemu-user rpmbuild:rpm ip:iproute2 python3:python3 \
+    gpg:gpg gpg-agent:gpg-agent gpgv:gpgv jq:jq; do
     command -v "${need%:*}" >/dev/null || fail "${need%:*} is not on PATH; install it: apt-get install ${need#*:}"
 done
 
 # Debian 12, with etcd's packages in the cache of apt. The sources are this machine's, if it runs Debian 12.
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/tools
-debian=$tools/debian-12-root
+debian=$tools/debian-12-root-2
 if [ ! -d "$debian" ]; then
     sources=()
     if grep -qs bookworm /etc/apt/sources.list.d/debian.sources; then
@@ -29,11 +30,18 @@ if [ ! -d "$debian" ]; then
     rm -rf --one-file-system "$debian.unfinished"
     # shellcheck disable=SC2016 # mmdebstrap sets $1.
     mmdebstrap --quiet --variant=apt --skip=cleanup/apt \
-        --include=systemd,systemd-sysv,adduser,libnss-myhostname,openssl,rpm \
+        --include=systemd,systemd-sysv,adduser,curl,libnss-myhostname,openssl,rpm \
         --customize-hook='chroot "$1" apt-get install --yes --download-only etcd-server etcd-client' \
         bookworm "$debian.unfinished" "${sources[@]}"
     mv "$debian.unfinished" "$debian"
 fi
+
+# The image of the same programs, so nothing is compiled.
+profile=(--quick)
+if [ "$target/x86_64-unknown-linux-gnu/release/released/quorate" -nt "$target/x86_64-unknown-linux-gnu/quick/released/quorate" ]; then
+    profile=()
+fi
+cargo xtask images "${profile[@]}" etcd
 
 work=$(mktemp -d)
 cgroup=$(findmnt --types cgroup2 --first-only --noheadings --output TARGET) || fail "systemd needs cgroup v2"

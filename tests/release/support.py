@@ -1,16 +1,22 @@
 """The files of the release, the commands of the manual, and polling."""
 
+import json
 import os
 import re
 import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
+from typing import TypeVar
+
+T = TypeVar("T")
 
 WORKSPACE = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ["QUORATE_TARGET"])
 CACHED_TOOLS = Path(os.environ["QUORATE_CACHED_TOOLS"])
 DIST = TARGET / "dist"
+# Those that `make release` has built.
+ARCHITECTURES = os.environ.get("ARCHITECTURES", "amd64 arm64").split()
 
 # Emulated members on a busy machine are slow.
 DEADLINE_S = 120
@@ -19,6 +25,7 @@ DEADLINE_S = 120
 HOSTS = "127.0.0.1 localhost m1.test m2.test m3.test\n" + "".join(
     f"192.0.2.{n} node{n}.example.com\n" for n in (1, 2, 3)
 )
+HOSTS += "192.0.2.4 backups.s3.example.com\n"
 
 
 def released(pattern: str) -> Path:
@@ -26,6 +33,15 @@ def released(pattern: str) -> Path:
     found = list(DIST.glob(pattern))
     assert len(found) == 1, f"expected one {pattern} in {DIST}, found {found}"
     return found[0]
+
+
+def image() -> tuple[Path, str]:
+    """The layout of the image with etcd's conventions, and the digest of its manifest."""
+    version = released("*_amd64.deb").name.split("_")[1].replace("~", "-")
+    layouts = (WORKSPACE / "target/images").glob(f"etcd-*-quorate.{version}/index.json")
+    index = max(layouts, key=lambda file: file.stat().st_mtime)
+    digest = json.loads(index.read_text())["manifests"][0]["digest"]
+    return index.parent, digest.removeprefix("sha256:")
 
 
 def run(*command: str | Path, cwd: Path | None = None) -> str:
@@ -43,7 +59,7 @@ def run(*command: str | Path, cwd: Path | None = None) -> str:
     return done.stdout.strip()
 
 
-def eventually(attempt: Callable[[], str]) -> str:
+def eventually(attempt: Callable[[], T]) -> T:
     """Repeats an attempt until none of its assertions fails."""
     deadline = time.monotonic() + DEADLINE_S
     while True:
@@ -55,10 +71,10 @@ def eventually(attempt: Callable[[], str]) -> str:
             time.sleep(0.2)
 
 
-def manual(heading: str) -> str:
-    """The first block of commands after a heading of docs/machines/standalone.md."""
-    page = (WORKSPACE / "docs/machines/standalone.md").read_text()
+def manual(heading: str, name: str = "standalone") -> str:
+    """The first block of commands after a heading of a page in docs/machines."""
+    page = (WORKSPACE / f"docs/machines/{name}.md").read_text()
     pattern = rf"^#+ {re.escape(heading)}\n.*?^```sh\n(.*?)^```"
     block = re.search(pattern, page, re.MULTILINE | re.DOTALL)
-    assert block, f"docs/machines/standalone.md has no commands below {heading!r}"
+    assert block, f"docs/machines/{name}.md has no commands below {heading!r}"
     return block[1]

@@ -8,11 +8,28 @@ import unittest
 from pathlib import Path
 
 from machine import Machine
-from support import CACHED_TOOLS, DIST, HOSTS, TARGET, eventually, released, run
+from support import (
+    ARCHITECTURES,
+    CACHED_TOOLS,
+    DIST,
+    HOSTS,
+    TARGET,
+    eventually,
+    released,
+    run,
+)
 
-MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
-PROGRAMS = ["etcd", "etcdctl", "etcdutl", "quorate"]
-DOCUMENTS = ["LICENSE", "LICENSES-etcd", "LICENSES-libraries", "standalone.md"]
+MACHINES = {
+    name: {"amd64": "x86_64", "arm64": "aarch64"}[name] for name in ARCHITECTURES
+}
+PROGRAMS = ["etcd", "etcdctl", "etcdutl", "quorate", "quorate-backup"]
+DOCUMENTS = [
+    "LICENSE",
+    "LICENSES-etcd",
+    "LICENSES-libraries",
+    "standalone.md",
+    "backup.md",
+]
 # The files for the shells and for man in the archive, and where the .deb installs them.
 HELP = {
     "completions/quorate.bash": "bash-completion/completions/quorate",
@@ -56,7 +73,7 @@ class Files(unittest.TestCase):
     def test_every_file_has_its_checksum(self) -> None:
         checked = run("sha256sum", "--check", "--strict", "SHA256SUMS", cwd=DIST)
         files = sorted(DIST.glob("quorate*"))
-        self.assertEqual(len(files), 6)
+        self.assertEqual(len(files), 7 * len(MACHINES))
         self.assertEqual(checked.split("\n"), [f"{file.name}: OK" for file in files])
 
     def test_the_archives_are_laid_out_like_those_of_etcd(self) -> None:
@@ -72,7 +89,10 @@ class Files(unittest.TestCase):
                 names, sorted([*PROGRAMS, *DOCUMENTS, "completions", "man"])
             )
             self.assertIn("etcdctl/v3", (folder / "LICENSES-etcd").read_text())
-            self.assertIn("\nring v", (folder / "LICENSES-libraries").read_text())
+            for crate in ["ring", "raft", "object_store"]:
+                self.assertIn(
+                    f"\n{crate} v", (folder / "LICENSES-libraries").read_text()
+                )
             self.assertIn("quorate::main", run("nm", "--demangle", folder / "quorate"))
 
     def test_the_packages_have_the_programs_of_the_archives(self) -> None:
@@ -105,15 +125,20 @@ class Files(unittest.TestCase):
 
 
 class Clusters(unittest.TestCase):
+    @unittest.skipUnless("arm64" in MACHINES, "ARCHITECTURES has no arm64")
     def test_arm64_under_qemu(self) -> None:
         root = old_system("arm64")
         qemu = ["qemu-aarch64", "-L", root]
         self.survive_the_leader([*qemu, root / "etcd"])
         for tool in ["etcdctl", "etcdutl"]:
             run(*qemu, unpacked("arm64") / tool, "version")
+        run(*qemu, unpacked("arm64") / "quorate-backup", "--version")
 
     def test_amd64_with_glibc_2_28(self) -> None:
-        self.survive_the_leader(["chroot", old_system("amd64"), "/etcd"])
+        root = old_system("amd64")
+        self.survive_the_leader(["chroot", root, "/etcd"])
+        shutil.copy(unpacked("amd64") / "quorate-backup", root)
+        run("chroot", root, "/quorate-backup", "--version")
 
     def test_the_program_of_cargo_install(self) -> None:
         hosts = Path(tempfile.mkdtemp()) / "hosts"

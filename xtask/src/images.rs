@@ -3,6 +3,8 @@
 //! ```text
 //! target/images/quorate-0.1.0/       an OCI layout, for tools such as skopeo
 //! target/images/quorate-0.1.0.tar    the same as an archive for `ctr images import` and `docker load`
+//! target/images/quorate-0.1.0.cdx.json   its bill of materials
+//! target/images/SHA256SUMS           of the archives and the bills, signed as for a release
 //! ```
 //!
 //! An image contains the program without debug information, its shared libraries, the CA
@@ -28,7 +30,11 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use self::layout::{Config, Tree};
-use crate::release::programs::target;
+use crate::release::bom::{self, Bom};
+use crate::release::checksums;
+use crate::release::crates::Linked;
+use crate::release::programs::{self, target};
+use crate::release::toolchain::Architecture;
 use crate::{Result, git, paths, release, steps};
 
 /// The user and group ID in the image: that of `nonroot` in distroless images, which existing
@@ -121,6 +127,7 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
         [] => DEFAULT_IMAGES.to_vec(),
         _ => chosen.iter().map(String::as_str).collect(),
     };
+    checksums::check_key()?;
     let folder = paths::workspace().join("target/images");
     fs::create_dir_all(&folder)
         .map_err(|error| format!("cannot create {}: {error}", folder.display()))?;
@@ -141,6 +148,12 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
                 written.digest
             ));
         }
+        if !image.programs.is_empty() {
+            let files = image.layers.iter().flat_map(Tree::files);
+            let bom =
+                Bom::of_image(&image.config.reference, &written.digest, &image.programs, files);
+            bom.write(&folder.join(format!("{name}-{tag}.{}", bom::EXTENSION)))?;
+        }
         println!(
             "{} {} ({:.1} MB) {}",
             image.config.reference,
@@ -149,13 +162,15 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
             archive.display()
         );
     }
-    Ok(())
+    checksums::write(&folder, &[".tar", bom::EXTENSION])
 }
 
 /// An image before it is written.
 struct Image {
     config: Config,
     layers: Vec<Tree>,
+    /// Empty for the images of the test cluster.
+    programs: Vec<Bom>,
 }
 
 /// Builds a program for an image. With `twice`, checks that a second build is identical.
@@ -181,9 +196,13 @@ fn program_image(image: &ProgramImage, profile: &str, twice: bool) -> Result<Ima
     let version = release::version();
     let mut program_layer = Tree::default();
     let mut needed = BTreeSet::new();
+    let mut programs = Vec::new();
+    let triple = Architecture::host()?.triple();
     let tools = image.tools.iter().map(|tool| (*tool, *tool));
     for (package, name) in std::iter::once((image.package, image.name)).chain(tools) {
         let program = checked_program(package, name, profile, twice)?;
+        let linked = Linked::read(package, &selection(package, profile), &triple)?;
+        programs.push(Bom::of_rust(name, &program, &linked)?);
         needed.extend(libraries(&program)?);
         program_layer.file(&format!("usr/local/bin/{name}"), 0o755, read(&program)?);
     }
@@ -200,6 +219,7 @@ fn program_image(image: &ProgramImage, profile: &str, twice: bool) -> Result<Ima
             run: runtime_config(image, &version, git::commit().as_deref()),
         },
         layers: vec![base_layer(needed)?, program_layer],
+        programs,
     })
 }
 
@@ -283,6 +303,7 @@ fn node_image(name: &str) -> Result<Image> {
             run,
         },
         layers,
+        programs: Vec::new(),
     })
 }
 
@@ -292,22 +313,24 @@ fn cargo_home() -> Option<PathBuf> {
     std::env::var_os("CARGO_HOME").map(PathBuf::from).or_else(home)
 }
 
+/// Cargo's flags for the packages and features of the build that has this package.
+fn selection(package: &str, profile: &str) -> Vec<String> {
+    if profile != "quick" {
+        return programs::selection(package);
+    }
+    // All programs of `make run-kube` at once, so that their libraries are compiled once, with
+    // the same features and flags. Later calls have nothing to do.
+    let packages =
+        PROGRAM_IMAGES.iter().flat_map(|image| image.tools.iter().chain([&image.package]));
+    packages.chain(&["kubectl-quorate"]).map(|package| format!("--package={package}")).collect()
+}
+
 /// Builds the program of a clone, without the paths of this machine.
 fn build(package: &str, name: &str, profile: &str, clone: &Path, target: &Path) -> Result<PathBuf> {
     let mut cargo = steps::cargo(&["build", "--profile", profile]);
-    if profile == "quick" {
-        // All programs of `make run-kube` at once, so that their libraries are compiled once, with
-        // the same features and flags. Later calls have nothing to do.
-        let packages =
-            PROGRAM_IMAGES.iter().flat_map(|image| image.tools.iter().chain([&image.package]));
-        for package in packages.chain(&["kubectl-quorate"]) {
-            cargo.args(["--package", package]);
-        }
-    } else {
-        cargo.args(["--package", package, "--bin", name]);
-        if package == "quorate" {
-            cargo.args(["--features", release::programs::FEATURES]);
-        }
+    cargo.args(selection(package, profile));
+    if profile != "quick" {
+        cargo.args(["--bin", name]);
     }
     // If several prefixes match, the last one applies: the target directory may be inside the
     // clone.
@@ -410,7 +433,9 @@ fn read(file: &Path) -> Result<Vec<u8>> {
 mod tests {
     use serde_json::{Value, json};
 
-    use super::{PROGRAM_IMAGES, libraries_in, read, runtime_config};
+    use super::{
+        Architecture, Bom, Linked, PROGRAM_IMAGES, libraries_in, read, runtime_config, selection,
+    };
     use crate::paths;
 
     /// The instructions of the last stage, with continued lines joined and the defaults of `ARG`
@@ -499,6 +524,25 @@ mod tests {
                 let link = format!("ln -s {} /out/bin/{alias}", image.name);
                 assert!(text.contains(&link), "{file} has no {link:?}");
             }
+        }
+    }
+
+    #[test]
+    fn each_program_has_its_own_crates_also_if_all_are_built_at_once() {
+        let triple = Architecture::host().unwrap().triple();
+        let folder = crate::release::programs::target().join("tmp");
+        std::fs::create_dir_all(&folder).unwrap();
+        for (package, profile, own, other) in [
+            ("quorate-operator", "release", "kube@", "raft@"),
+            ("quorate-backup", "quick", "object_store@", "kube@"),
+        ] {
+            let linked = Linked::read(package, &selection(package, profile), &triple).unwrap();
+            let bom = Bom::of_rust(package, &paths::workspace().join("LICENSE"), &linked).unwrap();
+            let file = folder.join(format!("{package}.cdx.json"));
+            bom.write(&file).unwrap();
+            let text = std::fs::read_to_string(file).unwrap();
+            let has = |name| text.contains(&format!("pkg:cargo/{name}"));
+            assert!(has(own) && !has(other) && !has("tls@") && !has("serde_derive@"), "{package}");
         }
     }
 

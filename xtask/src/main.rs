@@ -75,6 +75,7 @@ fn run(arguments: &[String]) -> Result<()> {
         "tools" => tools::command(rest),
         "images" => images::command(rest),
         "release" => release::command(rest),
+        "sign" => release::checksums::command(rest),
         "check" => check::command(),
         "ci" => suites::command(rest),
         "changed" => changed::command(rest),
@@ -90,7 +91,7 @@ fn run(arguments: &[String]) -> Result<()> {
             Ok(())
         }
         other => Err(format!(
-            "unknown command {other:?}, expected one of tools, images, release, check, ci, changed, more, qualify, bench-operator, tidy, docs, crds, bless, help"
+            "unknown command {other:?}, expected one of tools, images, release, sign, check, ci, changed, more, qualify, bench-operator, tidy, docs, crds, bless, help"
         )),
     }
 }
@@ -106,7 +107,9 @@ cargo xtask COMMAND
   images [NAME..] write an OCI layout and a tar of quorate and quorate-operator to target/images (= make images);
                   QUORATE_VERSION sets the version and the tag; --twice builds again in a clone and compares
   release [ARCH..] write archives, .deb and .rpm for amd64 and arm64 to target/dist (= make release);
-                  --quick builds without optimisation
+                  --quick builds without optimisation; here and for images, QUORATE_SIGNING_KEY names a key
+                  of GnuPG that signs the checksums
+  sign DIRECTORY  sign the checksums of an earlier build with that key
   check           cargo fmt --check, clippy (also with failpoints) and cargo doc without warnings, tidy, docs
   ci [SUITE..]    build the tools and the tests, then run all suites (= make test-all) or the named ones;
                   --core selects those that need only Rust and etcd (= make test), --large the others

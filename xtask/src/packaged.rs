@@ -37,7 +37,12 @@ const TOOLS: &[(&str, Install)] = &[
     // For the page of the console.
     ("chromium", chromium),
     ("browser", install::npm),
+    // Validates the bills of materials.
+    (CYCLONEDX, install::python),
 ];
+
+/// The tool that only `make test-release` needs. It is installed only if it is named.
+pub(crate) const CYCLONEDX: &str = "cyclonedx";
 
 /// The tools that only the long suite `applications` needs. They are installed only if they are named.
 pub(crate) const APPLICATIONS: &[&str] = &[

@@ -4,29 +4,30 @@
 //! target/dist/quorate-v0.1.0-linux-amd64.tar.gz   laid out like etcd's archive
 //! target/dist/quorate_0.1.0_amd64.deb             replaces etcd-server and etcd-client
 //! target/dist/quorate-0.1.0-1.x86_64.rpm          replaces etcd
-//! target/dist/SHA256SUMS
+//! target/dist/quorate-v0.1.0-linux-amd64.PROGRAM.cdx.json   a bill of materials
+//! target/dist/SHA256SUMS, SHA256SUMS.asc
 //! ```
 //!
-//! `toolchain` installs the linkers, `programs` builds, `licenses` collects the licences, `help`
-//! generates the shell completions and the manual pages, and `packages` packs. `make test-release`
-//! checks the results (`tests/release`).
+//! `toolchain` installs the linkers, `programs` builds, `licenses` and `bom` describe the `crates`
+//! in each program, `help` generates the shell completions and the manual pages, `packages` packs,
+//! and `checksums` signs. `make test-release` checks the results (`tests/release`).
 
+pub(crate) mod bom;
+pub(crate) mod checksums;
+pub(crate) mod crates;
 mod help;
 mod licenses;
 mod packages;
 pub(crate) mod programs;
 pub(crate) mod toolchain;
 
-use std::path::Path;
-use std::process::Command;
-
 use self::help::Help;
 use self::packages::Packer;
 use self::toolchain::{Architecture, Toolchain};
-use crate::{Result, git, steps};
+use crate::{Result, git};
 
 /// `cargo xtask release [--quick] [ARCHITECTURE..]`: builds the files of the named architectures, or
-/// of both. With `--quick`, `quorate` is built like that of `make run`.
+/// of both. With `--quick`, the programs are built like that of `make run`.
 pub(crate) fn command(arguments: &[String]) -> Result<()> {
     let quick = arguments.iter().any(|argument| argument == "--quick");
     let profile = if quick { "quick" } else { "release" };
@@ -38,6 +39,7 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     }
     // Everything that may be missing comes before the first long build.
     packages::check_packers()?;
+    checksums::check_key()?;
     let host = Architecture::host()?;
     for architecture in architectures.iter().chain([&host]) {
         Toolchain::ensure(*architecture)?;
@@ -68,8 +70,11 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
         packer.archive()?;
         packer.deb()?;
         packer.rpm()?;
+        packer.boms()?;
     }
-    write_checksums(&output)
+    checksums::write(&output, &[".tar.gz", ".deb", ".rpm", bom::EXTENSION])?;
+    println!("release: {}", output.display());
+    Ok(())
 }
 
 /// The version of the programs: `QUORATE_VERSION`, or that of the workspace.
@@ -84,15 +89,4 @@ fn commit_time_s() -> Result<String> {
             .map_err(|error| format!("{error}; without git, set SOURCE_DATE_EPOCH"))?;
         Ok(time_s.trim().to_owned())
     })
-}
-
-fn write_checksums(output: &Path) -> Result<()> {
-    let mut shell = Command::new("sh");
-    shell
-        .current_dir(output)
-        .env("LC_ALL", "C")
-        .args(["-ec", "sha256sum quorate* > SHA256SUMS; cat SHA256SUMS"]);
-    print!("{}", steps::output(&mut shell)?);
-    println!("release: {}", output.display());
-    Ok(())
 }

@@ -461,6 +461,7 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
             .filter(|name| !NODE.contains(name) && !releases::NAMES.contains(name))
             .filter(|name| !packaged::APPLICATIONS.contains(name) && !MIGRATION.contains(name))
             .filter(|name| !OF_LONG_SUITES.contains(name))
+            .filter(|name| *name != packaged::CYCLONEDX)
             .collect(),
         _ => chosen.iter().map(String::as_str).collect(),
     };

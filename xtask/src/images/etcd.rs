@@ -20,8 +20,8 @@ pub(super) fn image(profile: &str) -> Result<Image> {
     let programs = programs::build(Architecture::named(architecture)?, profile)?;
     let mut layer = Tree::default();
     for (folder, mode, files) in [
-        ("usr/local/bin", 0o755, &programs.executables),
-        ("usr/share/doc/quorate", 0o644, &programs.licenses),
+        ("usr/local/bin", 0o755, &programs.executables[..]),
+        ("usr/share/doc/quorate", 0o644, &programs.licenses[..]),
     ] {
         for file in files {
             let name = file.file_name().unwrap_or_default().display();
@@ -33,7 +33,8 @@ pub(super) fn image(profile: &str) -> Result<Image> {
         layer.directory(folder, mode, 0);
     }
     let tag = tag(&programs::etcd_version()?, &release::version());
-    let base = base_layer(libraries(&programs.executables[0])?)?;
+    let needed = [libraries(&programs.executables[0])?, libraries(&programs.executables[1])?];
+    let base = base_layer(needed.concat())?;
     Ok(Image {
         config: Config {
             reference: format!("{REGISTRY}/{NAME}:{tag}"),
@@ -41,6 +42,7 @@ pub(super) fn image(profile: &str) -> Result<Image> {
             run: runtime_config(&tag, git::commit().as_deref()),
         },
         layers: vec![base, layer],
+        programs: programs.boms,
     })
 }
 

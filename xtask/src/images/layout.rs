@@ -53,6 +53,14 @@ impl Tree {
         self.nodes.insert(path.to_owned(), Node::Directory { mode, owner });
     }
 
+    /// The paths and the contents of the regular files.
+    pub(crate) fn files(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        self.nodes.iter().filter_map(|(path, node)| match node {
+            Node::File { contents, .. } => Some((path.as_str(), contents.as_slice())),
+            Node::Directory { .. } | Node::Link { .. } => None,
+        })
+    }
+
     fn parents(&mut self, path: &str) {
         for (at, _) in path.match_indices('/') {
             self.nodes

@@ -5,8 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use serde_json::Value;
-
+use super::crates::Linked;
 use super::toolchain::rust_sysroot;
 use crate::{Result, paths, steps};
 
@@ -22,25 +21,11 @@ pub(super) fn own() -> Result<String> {
     read(&paths::workspace().join("LICENSE"))
 }
 
-/// The licences of the crates in `quorate`, and of Rust's standard library.
-pub(super) fn of_crates(triple: &str, features: &str) -> Result<String> {
-    let mut tree = steps::cargo(&["tree", "--package=quorate", "--edges=normal,no-proc-macro"]);
-    tree.args(["--prefix=none", "--target", triple, "--features", features]);
-    let tree = steps::output(&mut tree)?;
-    let linked: BTreeSet<&str> = tree.lines().map(|line| line.trim_end_matches(" (*)")).collect();
-    let mut metadata = steps::cargo(&["metadata", "--format-version=1", "--all-features"]);
-    metadata.args(["--filter-platform", triple]);
-    let metadata: Value = serde_json::from_str(&steps::output(&mut metadata)?)
-        .map_err(|error| format!("cargo metadata is not JSON: {error}"))?;
-
+/// The licences of the crates in these programs, and of Rust's standard library.
+pub(super) fn of_crates(programs: &[Linked]) -> Result<String> {
     let mut texts = Texts::default();
-    for package in metadata["packages"].as_array().into_iter().flatten() {
-        let field = |name: &str| package[name].as_str().unwrap_or_default();
-        let name = format!("{} v{}", field("name"), field("version"));
-        // The lines of the workspace's own crates end with a path, so they are not found.
-        if !linked.contains(name.as_str()) {
-            continue;
-        }
+    for (name, krate) in programs.iter().flat_map(|linked| &linked.crates) {
+        let field = |name: &str| krate.field(name);
         let component = format!("{name} ({})", field("license"));
         let folder = Path::new(field("manifest_path")).with_file_name("");
         if !texts.add_files(&component, &folder)? {
@@ -51,7 +36,7 @@ pub(super) fn of_crates(triple: &str, features: &str) -> Result<String> {
     }
     let rust = rust_sysroot()?.join("share/doc/rust/licenses/Apache-2.0.txt");
     texts.add("Rust's standard library (MIT OR Apache-2.0)", &read(&rust).or_else(|_| own())?);
-    Ok(texts.render("The program quorate contains these libraries."))
+    Ok(texts.render("The programs quorate and quorate-backup contain these libraries."))
 }
 
 /// The licences of the modules of these Go packages, and of Go's standard library.

@@ -9,6 +9,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::bom;
 use super::help::Help;
 use super::programs::{self, Programs};
 use super::toolchain::{Architecture, GLIBC};
@@ -18,7 +19,10 @@ use crate::{Result, paths, steps};
 const PACKERS: [(&str, &str); 4] =
     [("tar", "tar"), ("sha256sum", "coreutils"), ("dpkg-deb", "dpkg"), ("rpmbuild", "rpm")];
 
-const MANUAL: &str = "docs/machines/standalone.md";
+const MANUAL: [&str; 2] = ["docs/machines/standalone.md", "docs/machines/backup.md"];
+
+const BACKUP_UNITS: [&str; 2] =
+    ["backup/quorate-backup.service", "backup/quorate-backup-now.service"];
 
 /// What the files of one architecture have in common.
 pub(super) struct Packer<'a> {
@@ -125,6 +129,14 @@ impl Packer<'_> {
         self.pack(&package, &tree, &mut rpmbuild)
     }
 
+    /// Writes the bill of materials of each program.
+    pub(super) fn boms(&self) -> Result<()> {
+        let prefix = format!("quorate-v{}-linux-{}", self.version, self.architecture.name);
+        self.programs.boms.iter().try_for_each(|bom| {
+            bom.write(&self.output.join(format!("{prefix}.{}.{}", bom.name(), bom::EXTENSION)))
+        })
+    }
+
     /// The files that a package of the format `deb` or `rpm` installs.
     fn installed_files(&self, format: &str) -> Result<Tree> {
         let tree = Tree::empty()?;
@@ -147,12 +159,16 @@ impl Packer<'_> {
         let own = packaging(format);
         tree.copy_into("usr/lib/systemd/system", &own.join("etcd.service"))?;
         tree.copy_into("usr/share/quorate", &own.join("settings"))?;
+        for unit in BACKUP_UNITS {
+            tree.copy_into("usr/lib/systemd/system", &packaging(unit))?;
+        }
+        tree.copy_into("usr/share/quorate", &packaging("backup/backup.conf"))?;
         Ok(tree)
     }
 
     fn documents(&self) -> Vec<PathBuf> {
         let mut documents = self.programs.licenses.to_vec();
-        documents.push(paths::workspace().join(MANUAL));
+        documents.extend(MANUAL.map(|page| paths::workspace().join(page)));
         documents
     }
 

@@ -1,4 +1,4 @@
-//! Builds the released programs of one architecture: `quorate`, and etcd's `etcdctl` and `etcdutl`.
+//! Builds the released programs of one architecture: `quorate`, `quorate-backup`, and etcd's `etcdctl` and `etcdutl`.
 //!
 //! Archives, packages and the image with etcd's conventions contain these same files.
 
@@ -6,12 +6,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::bom::Bom;
+use super::crates::Linked;
 use super::licenses;
 use super::toolchain::{Architecture, Toolchain};
 use crate::{Result, paths, steps};
 
 /// The cargo features of the released program.
-pub(crate) const FEATURES: &str = "opentelemetry";
+const FEATURES: &str = "opentelemetry";
+
+/// The packages of the programs in Rust. Each is built alone, so that it has only its own features.
+const PACKAGES: [&str; 2] = ["quorate", "quorate-backup"];
 
 /// The Go module that pins the version of etcd's tools.
 const ETCD_MODULE: &str = "tests/tools/etcd";
@@ -20,8 +25,9 @@ const ETCD_TOOLS: [&str; 2] = ["go.etcd.io/etcd/etcdctl/v3", "go.etcd.io/etcd/et
 
 /// The built files. Each has the name under which it is installed.
 pub(crate) struct Programs {
-    /// `quorate`, which needs glibc and libgcc, and `etcdctl` and `etcdutl`, which are static.
-    pub(crate) executables: [PathBuf; 3],
+    /// `quorate` and `quorate-backup`, which need glibc and libgcc, and `etcdctl` and `etcdutl`, which are static.
+    pub(crate) executables: [PathBuf; 4],
+    pub(crate) boms: Vec<Bom>,
     /// Quorate's licence, those of its libraries, and those of etcd's tools and their modules.
     pub(crate) licenses: [PathBuf; 3],
 }
@@ -32,14 +38,18 @@ pub(crate) fn build(architecture: Architecture, profile: &str) -> Result<Program
     let folder = built.join("released");
     fs::create_dir_all(&folder)
         .map_err(|error| format!("cannot create {}: {error}", folder.display()))?;
-    let programs = Programs {
-        executables: ["quorate", "etcdctl", "etcdutl"].map(|name| folder.join(name)),
+    let tools = ["etcdctl", "etcdutl"];
+    let mut programs = Programs {
+        executables: [PACKAGES[0], PACKAGES[1], tools[0], tools[1]].map(|name| folder.join(name)),
+        boms: Vec::new(),
         licenses: ["LICENSE", "LICENSES-libraries", "LICENSES-etcd"].map(|name| folder.join(name)),
     };
     let toolchain = Toolchain::ensure(architecture)?;
+    let linked = PACKAGES.map(|name| Linked::read(name, &selection(name), &architecture.triple()));
+    let linked = linked.into_iter().collect::<Result<Vec<_>>>()?;
     let texts = [
         licenses::own()?,
-        licenses::of_crates(&architecture.triple(), FEATURES)?,
+        licenses::of_crates(&linked)?,
         licenses::of_go_packages(|| go(architecture), &ETCD_TOOLS)?,
     ];
     for (file, text) in programs.licenses.iter().zip(texts) {
@@ -47,16 +57,27 @@ pub(crate) fn build(architecture: Architecture, profile: &str) -> Result<Program
             .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
     }
     build_etcd_tools(architecture, &folder)?;
-    build_quorate(architecture, profile, &toolchain)?;
-
-    // Debug information has paths of this machine. Backtraces and profiles need the symbol table.
-    let quorate = &programs.executables[0];
-    let mut strip = Command::new(toolchain.program("strip"));
-    strip.args(["--strip-debug", "--remove-section=.note.gnu.build-id", "-o"]);
-    steps::output(strip.arg(quorate).arg(built.join("quorate")))?;
-    toolchain.check_libraries(quorate)?;
-    check_paths(quorate, &toolchain)?;
+    for (package, linked) in PACKAGES.into_iter().zip(&linked) {
+        build_package(package, architecture, profile, &toolchain)?;
+        // Debug information has paths of this machine. Backtraces and profiles need the symbol table.
+        let program = folder.join(package);
+        let mut strip = Command::new(toolchain.program("strip"));
+        strip.args(["--strip-debug", "--remove-section=.note.gnu.build-id", "-o"]);
+        steps::output(strip.arg(&program).arg(built.join(package)))?;
+        toolchain.check_libraries(&program)?;
+        check_paths(&program, &toolchain)?;
+        programs.boms.push(Bom::of_rust(package, &program, linked)?);
+    }
+    for tool in tools {
+        programs.boms.push(Bom::of_go(tool, &folder.join(tool))?);
+    }
     Ok(programs)
+}
+
+/// Cargo's flags that select a package with its released features.
+pub(crate) fn selection(package: &str) -> Vec<String> {
+    let features = (package == "quorate").then(|| format!("--features={FEATURES}"));
+    [format!("--package={package}")].into_iter().chain(features).collect()
 }
 
 /// The version of `etcdctl` and `etcdutl`, such as `3.7.3`.
@@ -87,7 +108,12 @@ fn machine_paths(toolchain: &Toolchain) -> Vec<(PathBuf, &'static str)> {
     paths
 }
 
-fn build_quorate(architecture: Architecture, profile: &str, toolchain: &Toolchain) -> Result<()> {
+fn build_package(
+    package: &str,
+    architecture: Architecture,
+    profile: &str,
+    toolchain: &Toolchain,
+) -> Result<()> {
     let triple = architecture.triple();
     let gcc = toolchain.program("gcc");
     // With --target these flags do not apply to build scripts, so both architectures share them.
@@ -95,15 +121,16 @@ fn build_quorate(architecture: Architecture, profile: &str, toolchain: &Toolchai
     for (from, to) in machine_paths(toolchain) {
         flags.push(format!("--remap-path-prefix={}={to}", from.display()));
     }
-    let mut cargo = steps::cargo(&["build", "--package=quorate", "--bin=quorate"]);
+    let mut cargo = steps::cargo(&["build", "--bin", package]);
     cargo
-        .args(["--features", FEATURES, "--profile", profile])
+        .args(selection(package))
+        .args(["--profile", profile])
         .args(["--target", &triple])
         .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\u{1f}"))
         // For the C and assembly code of ring.
         .env(format!("CC_{}", triple.replace('-', "_")), gcc)
         .env(format!("AR_{}", triple.replace('-', "_")), toolchain.program("ar"));
-    let name = format!("build quorate for {}", architecture.name);
+    let name = format!("build {package} for {}", architecture.name);
     steps::step(&name, &mut cargo)
 }
 
