@@ -14,14 +14,16 @@ const PREFIX: &str = "QUORATE_BACKUP_";
 
 const COMMANDS: [&str; 3] = ["schedule", "list", "restore"];
 
-/// The operator's fields that the errors of a store name, and their variables without the prefix.
-const FIELDS: [(&str, &str); 6] = [
-    ("store.s3.endpoint", "STORE_ENDPOINT"),
-    ("store.s3.bucket", "STORE"),
-    ("store.s3.region", "S3_REGION"),
-    ("store.s3.pathStyle", "S3_PATH_STYLE"),
-    ("store.s3.caSecretName", "STORE_CA_FILE"),
-    ("store.encryptionSecretName", "ENCRYPTION_KEY_FILE"),
+/// The operator's fields that the errors of a store name, and what takes their place.
+const FIELDS: [(&str, &str); 8] = [
+    ("store.endpoint", "QUORATE_BACKUP_STORE_ENDPOINT"),
+    ("store.bucket", "QUORATE_BACKUP_STORE"),
+    ("store.account", "QUORATE_BACKUP_STORE"),
+    ("store.region", "QUORATE_BACKUP_S3_REGION"),
+    ("store.pathStyle", "QUORATE_BACKUP_S3_PATH_STYLE"),
+    ("store.caSecretName", "QUORATE_BACKUP_STORE_CA_FILE"),
+    ("store.encryptionSecretName", "QUORATE_BACKUP_ENCRYPTION_KEY_FILE"),
+    ("store.credentialsSecretName", "the variables of the store"),
 ];
 
 /// Inserts the flags of the variables before the other flags of the command, which therefore have
@@ -66,10 +68,12 @@ pub(crate) fn with_their_names(error: String) -> String {
     if std::env::var_os(format!("{PREFIX}STORE")).is_none() {
         return error;
     }
-    FIELDS.iter().fold(error, |error, (field, name)| {
-        let name = format!("{PREFIX}{name}");
-        error.replace(&format!("the Secret in {field}"), &name).replace(field, &name)
-    })
+    let providers = ["store.s3.", "store.azure.", "store.gcs."].into_iter();
+    let error = providers.fold(error, |error, provider| error.replace(provider, "store."));
+    // A file is read directly, and not from a Secret.
+    let error = error.split("; the Secret in ").next().unwrap_or_default();
+    let error = error.replace("the Secret in ", "");
+    FIELDS.iter().fold(error, |error, (field, name)| error.replace(field, name))
 }
 
 fn find<'a>(command: &'a Command, long: &str) -> Option<&'a Arg> {
