@@ -3075,11 +3075,84 @@ spec:
               store:
                 description: Where snapshots and revisions are saved.
                 properties:
+                  azure:
+                    description: A container of Azure Blob Storage.
+                    properties:
+                      account:
+                        description: Name of the storage account.
+                        maxLength: 255
+                        type: string
+                        x-kubernetes-validations:
+                        - message: 'expected only the name of the storage account: 3 to 24 lower-case letters and digits'
+                          reason: FieldValueInvalid
+                          rule: self.matches(r'^([a-z0-9]{3,24})$')
+                      caSecretName:
+                        description: Secret whose ca.crt has the certificate authority of the store, if that is not a public one.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      container:
+                        description: Name of the container, which must exist.
+                        maxLength: 63
+                        type: string
+                        x-kubernetes-validations:
+                        - message: expected only the name of the container, in lower case, such as backups; put a path into prefix
+                          reason: FieldValueInvalid
+                          rule: self.matches(r'^([a-z0-9][a-z0-9-]+[a-z0-9])$')
+                      credentialsSecretName:
+                        description: 'Secret with either AZURE_STORAGE_ACCOUNT_KEY or AZURE_STORAGE_SAS_TOKEN. Default: the workload identity of the Pod''s ServiceAccount.'
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      endpoint:
+                        description: 'URL of the account, without the container. Default: `https://ACCOUNT.blob.core.windows.net`.'
+                        maxLength: 512
+                        type: string
+                        x-kubernetes-validations:
+                        - message: expected a URL without a container, a bucket or a token, such as https://storage.example.com
+                          reason: FieldValueInvalid
+                          rule: self.matches(r'^(https?://[\]\[a-zA-Z0-9._:/-]+|([a-zA-Z0-9][a-zA-Z0-9._-]*|\[[a-fA-F0-9:.]+\])(:[0-9]+)?(/[a-zA-Z0-9._/-]*)?)$')
+                    required:
+                    - account
+                    - container
+                    type: object
                   encryptionSecretName:
                     description: Secret whose entry `key` has at least 32 random bytes. If set, the data is encrypted before it leaves the Pod, and cannot be restored without the key.
                     maxLength: 253
                     minLength: 1
                     type: string
+                  gcs:
+                    description: A bucket of Google Cloud Storage.
+                    properties:
+                      bucket:
+                        description: Name of the bucket, which must exist.
+                        maxLength: 255
+                        type: string
+                        x-kubernetes-validations:
+                        - message: expected the name of a bucket in lower case, such as backups; leave out gs://, and put a path into prefix
+                          reason: FieldValueInvalid
+                          rule: self.matches(r'^([a-z0-9][a-z0-9._-]*)$')
+                      caSecretName:
+                        description: Secret whose ca.crt has the certificate authority of the store, if that is not a public one.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      credentialsSecretName:
+                        description: 'Secret whose key.json has the key of a service account. Default: the workload identity of the Pod''s ServiceAccount.'
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      endpoint:
+                        description: 'URL of the store, without the bucket. Default: `https://storage.googleapis.com`.'
+                        maxLength: 512
+                        type: string
+                        x-kubernetes-validations:
+                        - message: expected a URL without a container, a bucket or a token, such as https://storage.example.com
+                          reason: FieldValueInvalid
+                          rule: self.matches(r'^(https?://[\]\[a-zA-Z0-9._:/-]+|([a-zA-Z0-9][a-zA-Z0-9._-]*|\[[a-fA-F0-9:.]+\])(:[0-9]+)?(/[a-zA-Z0-9._/-]*)?)$')
+                    required:
+                    - bucket
+                    type: object
                   prefix:
                     description: Prefix of all keys, such as production/etcd.
                     maxLength: 256
@@ -3144,9 +3217,9 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: set either store.s3 or store.volume
+                - message: set either store.s3, store.azure, store.gcs or store.volume
                   reason: FieldValueInvalid
-                  rule: has(self.s3) != has(self.volume)
+                  rule: '[has(self.s3), has(self.azure), has(self.gcs), has(self.volume)].exists_one(set, set)'
               suspend:
                 default: false
                 description: If true, no backups are created or deleted, and no revisions are archived.

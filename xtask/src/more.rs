@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use crate::build::{self, Built, Part, TestProgram};
 use crate::runner::{self, Settings};
 use crate::{Result, git, packaged, releases, speed, suites, tools};
-use table::{APPLICATIONS, LONG_SUITES, LongSuite, MIGRATION, Member, Seeds, UPGRADE};
+use table::{APPLICATIONS, CLOUDS, LONG_SUITES, LongSuite, MIGRATION, Member, Seeds, UPGRADE};
 
 /// No round starts if less than this is left of the budget.
 const ROUND_AT_LEAST: Duration = Duration::from_secs(10);
@@ -134,6 +134,9 @@ fn without_failpoints(suites: &[&LongSuite]) -> Result<Built> {
     let mut tools = suites::tools_of_packages(&packages);
     if runs(APPLICATIONS) {
         tools.extend(packaged::APPLICATIONS);
+    }
+    if runs(CLOUDS) {
+        tools.push(packaged::AZURITE);
     }
     if runs(MIGRATION) {
         tools.extend(tools::MIGRATION);
@@ -379,9 +382,10 @@ mod tests {
             has_tests.then(|| format!("{name}::"))
         });
         let mut modules: Vec<String> = modules.collect();
-        // `make bench-operator` runs the first, the second needs no more tools than `kube`, and the
+        // `make bench-operator` runs the first, the third needs no more tools than `kube`, and the
         // others have suites of their own.
-        let others = ["bench::", "fake_kubelet::", "long_migration::", "shards::", "thousand::"];
+        let others =
+            ["bench::", "clouds::", "fake_kubelet::", "long_migration::", "shards::", "thousand::"];
         modules.retain(|name| !others.contains(&&**name));
         modules.sort();
         assert_eq!(modules, suites::OPERATOR_MODULES);

@@ -39,10 +39,14 @@ const TOOLS: &[(&str, Install)] = &[
     ("browser", install::npm),
     // Validates the bills of materials.
     (CYCLONEDX, install::python),
+    (AZURITE, install::npm),
 ];
 
 /// The tool that only `make test-release` needs. It is installed only if it is named.
 pub(crate) const CYCLONEDX: &str = "cyclonedx";
+
+/// The emulator of Azure Blob Storage, for the long suite `clouds`. It is installed only if it is named.
+pub(crate) const AZURITE: &str = "azurite";
 
 /// The tools that only the long suite `applications` needs. They are installed only if they are named.
 pub(crate) const APPLICATIONS: &[&str] = &[

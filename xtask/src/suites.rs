@@ -62,6 +62,7 @@ const ONLY_LONG: &[(&str, &str)] = &[
     ("e2e", "logs::long::"),
     ("e2e", "migration::long::"),
     ("e2e", "self_repair::long::"),
+    ("kubetest", "clouds::"),
     ("kubetest", "long_migration::"),
     ("kubetest", "shards::"),
     ("kubetest", "thousand::"),

@@ -462,6 +462,7 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
             .filter(|name| !packaged::APPLICATIONS.contains(name) && !MIGRATION.contains(name))
             .filter(|name| !OF_LONG_SUITES.contains(name))
             .filter(|name| *name != packaged::CYCLONEDX)
+            .filter(|name| *name != packaged::AZURITE)
             .collect(),
         _ => chosen.iter().map(String::as_str).collect(),
     };

@@ -415,6 +415,20 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: true,
         member: Member::Test,
     },
+    // Backups to Azure's emulator and to a mock of Google Cloud Storage, also with the operator.
+    LongSuite {
+        name: CLOUDS,
+        packages: &["kubetest"],
+        only: &["clouds::"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[],
+        at_once: 2,
+        rounds: 1,
+        test_max_s: 600,
+        only_without_budget: true,
+        member: Member::Test,
+    },
     // Patroni, OpenStack's libraries, jetcd and other real clients, proxies and h2spec.
     LongSuite {
         name: APPLICATIONS,
@@ -522,6 +536,9 @@ pub(super) const UPGRADE: &str = "upgrade";
 
 /// The suite that needs [`crate::packaged::APPLICATIONS`].
 pub(super) const APPLICATIONS: &str = "applications";
+
+/// The suite that needs [`crate::packaged::AZURITE`].
+pub(super) const CLOUDS: &str = "clouds";
 
 /// The suite that needs [`crate::tools::MIGRATION`].
 pub(super) const MIGRATION: &str = "migration";

@@ -9,6 +9,7 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use object_store::{GetOptions, GetRange, GetResult, ObjectMeta, ObjectStore};
 
+use crate::advice::Advisor;
 use crate::one_line;
 use replica::wait;
 
@@ -19,6 +20,7 @@ const FRUITLESS_MAX: u32 = 3;
 /// not taken for a truncated object.
 pub(crate) struct Download<'a> {
     objects: &'a dyn ObjectStore,
+    advisor: &'a Advisor,
     meta: ObjectMeta,
     stream: BoxStream<'static, object_store::Result<Bytes>>,
     received: u64,
@@ -27,9 +29,14 @@ pub(crate) struct Download<'a> {
 }
 
 impl<'a> Download<'a> {
-    pub(crate) fn new(objects: &'a dyn ObjectStore, found: GetResult) -> Self {
+    pub(crate) fn new(
+        objects: &'a dyn ObjectStore,
+        advisor: &'a Advisor,
+        found: GetResult,
+    ) -> Self {
         Self {
             objects,
+            advisor,
             meta: found.meta.clone(),
             stream: found.into_stream().fuse().boxed(),
             received: 0,
@@ -86,9 +93,7 @@ impl Read for Download<'_> {
                     self.received += bytes.len() as u64;
                     self.rest = bytes;
                 }
-                Err(error) => {
-                    self.error = Some(crate::advice::Advisor::default().explain("read", &error))
-                }
+                Err(error) => self.error = Some(self.advisor.explain("read", &error)),
             }
         }
         (&mut self.rest).reader().read(buffer)

@@ -59,7 +59,7 @@ use crate::progress::Progress;
 /// The exit code of a process that SIGTERM has ended.
 const TERMINATED: i32 = 143;
 
-/// Saves snapshots and revisions of a cluster to S3 or to a directory, and restores them.
+/// Saves snapshots and revisions of a cluster to an object store or to a directory, and restores them.
 #[derive(Debug, Parser)]
 #[command(name = "quorate-backup", version, args_override_self = true)]
 struct Flags {

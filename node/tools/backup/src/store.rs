@@ -1,4 +1,10 @@
-//! The object store: a bucket of S3 or a directory. An object is either complete or absent.
+//! The object store: a bucket of S3 or Google Cloud Storage, a container of Azure Blob Storage, or a
+//! directory. An object is either complete or absent.
+
+mod azure;
+mod gcs;
+mod location;
+mod s3;
 
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -14,13 +20,14 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{
-    Certificate, ClientOptions, Error, MultipartUpload, ObjectMeta, ObjectStore,
+    BackoffConfig, Certificate, ClientOptions, Error, MultipartUpload, ObjectMeta, ObjectStore,
     ObjectStoreExt as _, PutResult, RetryConfig,
 };
 use replica::wait;
 use serde::de::DeserializeOwned;
 
-use crate::advice::{Advisor, read_secret};
+use self::location::Location;
+use crate::advice::{Advisor, Provider, read_secret};
 use crate::codec::Codec;
 use crate::download::Download;
 use crate::encryption::Key;
@@ -28,7 +35,8 @@ use crate::encryption::Key;
 /// The size of parts, unless an object would have too many. Two parts are in memory.
 const PART_BYTES_MIN: usize = 8 << 20;
 
-/// S3 accepts 10,000 parts. The rest is for data that grows when it is compressed and encrypted.
+/// S3 and Google accept 10,000 parts, and Azure 50,000. The rest is for data that grows when it is
+/// compressed and encrypted.
 const PARTS_PLANNED: u64 = 8500;
 
 /// A request is repeated if the store sends nothing for this time. It includes the upload of a
@@ -38,42 +46,87 @@ const READ_TIMEOUT: Duration = Duration::from_secs(120);
 /// The JSON objects of this program have a few hundred bytes. A larger one is rejected.
 const JSON_BYTES_MAX: u64 = 64 << 10;
 
+/// Keys that are deleted together: one batch of Azure. The library would send twenty batches at
+/// once, which invites throttling.
+const DELETED_AT_ONCE: usize = 256;
+
 #[derive(Debug, Args)]
 #[group(id = "store_flags")]
 pub(crate) struct Flags {
-    /// s3://BUCKET, or a directory; credentials are read from the AWS_* variables
+    /// s3://BUCKET, az://ACCOUNT/CONTAINER, gs://BUCKET, or a directory
     #[arg(long)]
     store: String,
-    /// The URL of a store other than Amazon S3
-    #[arg(long, value_name = "URL")]
-    s3_endpoint: Option<String>,
-    /// The region of the bucket [default: $AWS_REGION or us-east-1]
+    /// The URL of the store, if it is not the public one of Amazon, Azure or Google
+    #[arg(long, visible_alias = "s3-endpoint", value_name = "URL")]
+    store_endpoint: Option<String>,
+    /// Additional certificate authorities for the store
+    #[arg(long, visible_alias = "s3-ca-file", value_name = "FILE")]
+    store_ca_file: Option<PathBuf>,
+    /// How often a failed request is repeated
+    #[arg(long, visible_alias = "s3-retries", value_name = "COUNT", default_value_t = 10)]
+    store_retries: usize,
+    /// The region of the bucket [default: $AWS_REGION or us-east-1]; credentials are read from the AWS_* variables
     #[arg(long, value_name = "NAME")]
     s3_region: Option<String>,
     /// Put the bucket into the path of URLs instead of the host name
     #[arg(long)]
     s3_path_style: bool,
-    /// Additional certificate authorities for the store
+    /// A directory with a file AZURE_STORAGE_ACCOUNT_KEY or AZURE_STORAGE_SAS_TOKEN [default: the variables of these names, or the identity of the Pod or the machine]
+    #[arg(long, value_name = "DIRECTORY")]
+    azure_credentials_dir: Option<PathBuf>,
+    /// The JSON key of a service account [default: $GOOGLE_APPLICATION_CREDENTIALS, or the identity of the Pod or the machine]
     #[arg(long, value_name = "FILE")]
-    s3_ca_file: Option<PathBuf>,
-    /// How often a failed request is repeated
-    #[arg(long, value_name = "COUNT", default_value_t = 10)]
-    s3_retries: usize,
+    gcs_key_file: Option<PathBuf>,
     /// Encrypt and decrypt with the key in this file: at least 32 random bytes
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
+}
+
+impl Flags {
+    /// With a scheme, and without a slash at its end.
+    fn endpoint(&self) -> Option<String> {
+        let endpoint = self.store_endpoint.as_deref()?.trim_end_matches('/');
+        let scheme = if endpoint.contains("://") { "" } else { "https://" };
+        Some(format!("{scheme}{endpoint}"))
+    }
+
+    fn client_options(&self, provider: Provider) -> Result<ClientOptions> {
+        let mut options = ClientOptions::new()
+            .with_allow_http(self.endpoint().is_some_and(|url| url.starts_with("http://")))
+            .with_timeout_disabled()
+            .with_read_timeout(READ_TIMEOUT);
+        if let Some(file) = &self.store_ca_file {
+            let field = format!("{}.caSecretName", provider.field());
+            let pem = read_secret(file, "the certificate authority", &field)?;
+            let certificates = Certificate::from_pem_bundle(&pem).unwrap_or_default();
+            ensure!(
+                !certificates.is_empty(),
+                "{} has no certificate in PEM form; correct the Secret in {field}",
+                file.display()
+            );
+            for certificate in certificates {
+                options = options.with_root_certificate(certificate);
+            }
+        }
+        Ok(options)
+    }
+
+    fn retry(&self) -> RetryConfig {
+        RetryConfig { max_retries: self.store_retries, ..RetryConfig::default() }
+    }
 }
 
 pub(crate) struct Store {
     objects: Box<dyn ObjectStore>,
     /// Set if the store is a directory.
     root: Option<PathBuf>,
-    /// Set if the store is a bucket.
+    /// Set if the store is a bucket of S3.
     builder: Option<AmazonS3Builder>,
     /// The client for uploads, once the bucket has demanded checksums, as Object Lock does. They are
     /// not sent earlier, because Google Cloud Storage and others reject them.
     with_checksums: OnceLock<AmazonS3>,
     has_returned_version: AtomicBool,
+    retries: usize,
     advisor: Advisor,
     pub(crate) codec: Codec,
 }
@@ -82,27 +135,45 @@ impl Store {
     pub(crate) fn open(flags: &Flags) -> Result<Self> {
         let key = flags.encryption_key_file.as_deref().map(Key::read);
         let codec = Codec(key.transpose()?);
-        let cannot_open = || format!("cannot open the store {}", flags.store);
-        let bucket = flags.store.strip_prefix("s3://");
-        let builder = bucket.map(|bucket| s3(flags, bucket));
-        let builder = builder.transpose().with_context(cannot_open)?;
-        let objects: Box<dyn ObjectStore> = match &builder {
-            Some(builder) => Box::new(builder.clone().build().with_context(cannot_open)?),
-            None => {
-                let files = LocalFileSystem::new_with_prefix(&flags.store);
-                Box::new(files.with_context(cannot_open)?.with_fsync(true))
+        let name = location::without_query(&flags.store);
+        Self::connect(flags, codec).with_context(|| format!("cannot open the store {name}"))
+    }
+
+    fn connect(flags: &Flags, codec: Codec) -> Result<Self> {
+        let mut advisor =
+            Advisor { endpoint: flags.endpoint().unwrap_or_default(), ..Advisor::default() };
+        let mut root = None;
+        let mut builder = None;
+        let objects: Box<dyn ObjectStore> = match Location::parse(&flags.store)? {
+            Location::S3 { bucket } => {
+                advisor.bucket = bucket.to_owned();
+                Box::new(builder.insert(s3::builder(flags, bucket)?).clone().build()?)
+            }
+            Location::Azure { account, container } => {
+                let credentials = azure::Credentials::find(flags)?;
+                advisor.provider = Provider::Azure;
+                advisor.bucket = container.to_owned();
+                advisor.token_expiry = credentials.expiry();
+                Box::new(azure::open(flags, account, container, credentials)?)
+            }
+            Location::Gcs { bucket } => {
+                advisor.provider = Provider::Gcs;
+                advisor.bucket = bucket.to_owned();
+                Box::new(gcs::open(flags, bucket)?)
+            }
+            Location::Directory(path) => {
+                root = Some(PathBuf::from(path));
+                Box::new(LocalFileSystem::new_with_prefix(path)?.with_fsync(true))
             }
         };
         Ok(Self {
             objects,
-            root: bucket.is_none().then(|| PathBuf::from(&flags.store)),
+            root,
             builder,
             with_checksums: OnceLock::new(),
             has_returned_version: AtomicBool::new(false),
-            advisor: Advisor {
-                endpoint: flags.s3_endpoint.clone().unwrap_or_default(),
-                bucket: bucket.unwrap_or_default().to_owned(),
-            },
+            retries: flags.store_retries,
+            advisor,
             codec,
         })
     }
@@ -137,7 +208,8 @@ impl Store {
                 (result, _) => break result.map_err(self.failed("write", key))?,
             }
         };
-        // A bucket whose versioning is suspended returns "null".
+        // A bucket whose versioning is suspended returns "null". Google always returns a generation,
+        // and by default it does keep replaced objects, for the week of its soft delete.
         if result.version.is_some_and(|id| !id.is_empty() && id != "null") {
             self.has_returned_version.store(true, Ordering::Relaxed);
         }
@@ -147,7 +219,7 @@ impl Store {
     /// Opens an object, if it exists.
     pub(crate) fn get(&self, key: &str) -> Result<Option<Download<'_>>> {
         match wait(self.objects.get(&Path::parse(key)?)) {
-            Ok(found) => Ok(Some(Download::new(self.objects.as_ref(), found))),
+            Ok(found) => Ok(Some(Download::new(self.objects.as_ref(), &self.advisor, found))),
             Err(error) if is_absent(&error) => Ok(None),
             Err(error) => Err(self.failed("read", key)(error)),
         }
@@ -187,6 +259,8 @@ impl Store {
         let path = Path::parse(directory)?;
         let offset = Path::parse(offset)?;
         let objects = self.objects.list_with_offset(Some(&path), &offset);
+        // Azure's emulator ignores the offset.
+        let objects = objects.try_filter(|object| futures::future::ready(object.location > offset));
         let keys = objects.map_ok(|object| String::from(object.location));
         wait(keys.try_collect()).map_err(self.failed("list", directory))
     }
@@ -210,21 +284,43 @@ impl Store {
 
     /// Deletes those of the objects that exist.
     pub(crate) fn delete(&self, keys: impl IntoIterator<Item = String>) -> Result<()> {
-        let paths: Vec<_> = keys.into_iter().map(|key| Ok(Path::parse(key)?)).collect();
-        let mut results = self.objects.delete_stream(futures::stream::iter(paths).boxed());
-        while let Some(result) = wait(results.next()) {
-            match result {
-                Err(error) if !is_absent(&error) => {
-                    return Err(self.failed("delete", "objects")(error));
+        let paths: Vec<Path> = keys.into_iter().map(Path::parse).collect::<Result<_, _>>()?;
+        let deleted = paths.chunks(DELETED_AT_ONCE).try_for_each(|paths| self.delete_batch(paths));
+        deleted.map_err(self.failed("delete", "objects"))
+    }
+
+    /// The library repeats a request, but not the parts of a batch that Azure has throttled.
+    fn delete_batch(&self, paths: &[Path]) -> Result<(), Error> {
+        let backoff = BackoffConfig::default();
+        let mut pause = backoff.init_backoff;
+        let mut retries = self.retries;
+        let mut remaining = paths.to_vec();
+        loop {
+            let paths = futures::stream::iter(remaining.clone()).map(Ok);
+            let mut results = self.objects.delete_stream(paths.boxed());
+            let mut throttled = Vec::new();
+            // The results have the order of the paths.
+            for path in remaining {
+                match wait(results.next()) {
+                    Some(Err(error)) if retries > 0 && azure::is_transient_in_batch(&error) => {
+                        throttled.push(path);
+                    }
+                    Some(Err(error)) if !is_absent(&error) => return Err(error),
+                    _ => {}
                 }
-                _ => {}
             }
+            if throttled.is_empty() {
+                return Ok(());
+            }
+            std::thread::sleep(pause);
+            pause = backoff.max_backoff.min(pause * 2);
+            retries -= 1;
+            remaining = throttled;
         }
-        Ok(())
     }
 
     /// Deletes the temporary files, `NAME#NUMBER`, that killed uploads of the selected names have
-    /// left in a directory. In S3 that is the task of a lifecycle rule.
+    /// left in a directory. In a bucket that is the task of a lifecycle rule; Azure does it unasked.
     pub(crate) fn delete_unfinished(&self, directory: &str, select: impl Fn(&str) -> bool) {
         let Some(root) = &self.root else { return };
         let entries = std::fs::read_dir(root.join(directory));
@@ -246,55 +342,11 @@ impl Store {
     }
 }
 
-fn s3(flags: &Flags, bucket: &str) -> Result<AmazonS3Builder> {
-    let endpoint = flags.s3_endpoint.as_deref();
-    let mut options = ClientOptions::new()
-        .with_allow_http(endpoint.is_some_and(|url| url.starts_with("http://")))
-        .with_timeout_disabled()
-        .with_read_timeout(READ_TIMEOUT);
-    if let Some(file) = &flags.s3_ca_file {
-        let pem = read_secret(file, "the certificate authority", "store.s3.caSecretName")?;
-        let certificates = Certificate::from_pem_bundle(&pem).unwrap_or_default();
-        ensure!(
-            !certificates.is_empty(),
-            "{} has no certificate in PEM form; correct the Secret in store.s3.caSecretName",
-            file.display()
-        );
-        for certificate in certificates {
-            options = options.with_root_certificate(certificate);
-        }
-    }
-    let mut builder = AmazonS3Builder::from_env()
-        .with_bucket_name(bucket)
-        .with_virtual_hosted_style_request(!flags.s3_path_style)
-        .with_client_options(options)
-        // Google Cloud Storage and others cannot delete several objects with one request.
-        .with_disable_bulk_delete(true)
-        .with_retry(RetryConfig { max_retries: flags.s3_retries, ..RetryConfig::default() });
-    if let Some(region) = &flags.s3_region {
-        builder = builder.with_region(region);
-    }
-    if let Some(endpoint) = endpoint.map(|url| url.trim_end_matches('/')) {
-        let scheme = if endpoint.contains("://") { "" } else { "https://" };
-        let endpoint = format!("{scheme}{endpoint}");
-        let endpoint = if flags.s3_path_style {
-            endpoint
-        } else {
-            endpoint.replacen("://", &format!("://{bucket}."), 1)
-        };
-        // The library panics at its first request with an invalid URL.
-        reqwest::Url::parse(&endpoint).with_context(|| {
-            format!("{endpoint:?} is not a URL; check store.s3.endpoint and store.s3.pathStyle")
-        })?;
-        builder = builder.with_endpoint(endpoint);
-    }
-    // A Secret that was created from a file often ends with a line break, which no header may have.
-    for name in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"] {
-        if let Ok(value) = std::env::var(name) {
-            builder = builder.with_config(name.to_lowercase().parse()?, value.trim());
-        }
-    }
-    Ok(builder)
+/// The value of a variable, unless it is empty. A Secret that was created from a file often ends
+/// with a line break, which no header may have.
+fn variable(name: &str) -> Option<String> {
+    let value = std::env::var(name).ok()?;
+    Some(value.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
 /// All parts but the last have this size, which some stores require.
@@ -364,16 +416,30 @@ fn demands_checksum(error: &Error) -> bool {
     text.contains("400 bad request") && parts.iter().any(|part| text.contains(part))
 }
 
-/// The status 404 may also mean that the bucket or the user does not exist.
+/// The status 404 may also mean that the bucket, the container or the user does not exist.
 fn is_absent(error: &Error) -> bool {
     let text = error.to_string();
     matches!(error, Error::NotFound { .. })
-        && (text.contains("NoSuchKey") || !text.contains("<Code>"))
+        && (text.contains("NoSuchKey") || text.contains("BlobNotFound") || !text.contains("<Code>"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_missing_object_is_absent() {
+        for (code, expected) in [
+            ("NoSuchKey", true),
+            ("BlobNotFound", true),
+            ("NoSuchBucket", false),
+            ("ContainerNotFound", false),
+            ("ResourceNotFound", false),
+        ] {
+            let source = format!("<Error><Code>{code}</Code></Error>").into();
+            assert_eq!(is_absent(&Error::NotFound { path: String::new(), source }), expected);
+        }
+    }
 
     #[test]
     fn an_object_of_any_size_fits_the_limits_of_s3() {

@@ -167,7 +167,7 @@ pub struct BackupSource {
 #[derive(JsonSchema, Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Snapshot {
-    /// s3://BUCKET/KEY or pvc://CLAIM/KEY.
+    /// s3://BUCKET/KEY, az://ACCOUNT/CONTAINER/KEY, gs://BUCKET/KEY or pvc://CLAIM/KEY.
     #[serde(default)]
     #[schemars(length(max = 2048))]
     pub uri: String,

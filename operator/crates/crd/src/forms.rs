@@ -7,6 +7,8 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 
 use crate::DurationText;
 
+const ENDPOINT: &str = r"https?://[\]\[a-zA-Z0-9._:/-]+|([a-zA-Z0-9][a-zA-Z0-9._-]*|\[[a-fA-F0-9:.]+\])(:[0-9]+)?(/[a-zA-Z0-9._/-]*)?";
+
 fn rule(pattern: &str, message: &str) -> Rule {
     Rule::new(format!("self.matches(r'^({pattern})$')"))
         .message(message)
@@ -51,8 +53,36 @@ pub(crate) fn bucket() -> Rule {
 
 pub(crate) fn endpoint() -> Rule {
     rule(
-        r"https?://[\]\[a-zA-Z0-9._:/-]+|([a-zA-Z0-9][a-zA-Z0-9._-]*|\[[a-fA-F0-9:.]+\])(:[0-9]+)?(/[a-zA-Z0-9._/-]*)?",
+        ENDPOINT,
         "expected the URL of the store without the bucket, such as https://s3.example.com or http://minio:9000",
+    )
+}
+
+pub(crate) fn cloud_endpoint() -> Rule {
+    rule(
+        ENDPOINT,
+        "expected a URL without a container, a bucket or a token, such as https://storage.example.com",
+    )
+}
+
+pub(crate) fn account() -> Rule {
+    rule(
+        "[a-z0-9]{3,24}",
+        "expected only the name of the storage account: 3 to 24 lower-case letters and digits",
+    )
+}
+
+pub(crate) fn container() -> Rule {
+    rule(
+        "[a-z0-9][a-z0-9-]+[a-z0-9]",
+        "expected only the name of the container, in lower case, such as backups; put a path into prefix",
+    )
+}
+
+pub(crate) fn gcs_bucket() -> Rule {
+    rule(
+        "[a-z0-9][a-z0-9._-]*",
+        "expected the name of a bucket in lower case, such as backups; leave out gs://, and put a path into prefix",
     )
 }
 

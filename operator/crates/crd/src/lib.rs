@@ -79,7 +79,7 @@ pub use status::{
     Blocked, Health, MemberSummary, Operation, OperationKind, QuorateClusterStatus, QuorumNumbers,
     Recovery, Replacement, Restored, Role, Target, Waiting,
 };
-pub use store::{Bucket, RestoreFrom, Store, StoreVolume};
+pub use store::{AzureContainer, Bucket, GcsBucket, RestoreFrom, Store, StoreVolume};
 pub use template::{
     AutoCompaction, CompactionMode, Image, MemberStorage, MemberTemplate, Options, PodTemplate,
     PullPolicy, PullSecret, StorageType, Transport,

@@ -6,18 +6,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::forms;
 
-/// A place for backups: a bucket or a volume.
+/// A place for backups: a bucket, a container or a volume.
 #[derive(KubeSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("has(self.s3) != has(self.volume)")
-        .message("set either store.s3 or store.volume")
+    validation = Rule::new("[has(self.s3), has(self.azure), has(self.gcs), has(self.volume)].exists_one(set, set)")
+        .message("set either store.s3, store.azure, store.gcs or store.volume")
         .reason(Reason::FieldValueInvalid)
 )]
 pub struct Store {
     /// A bucket of Amazon S3 or of a compatible store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub s3: Option<Bucket>,
+
+    /// A container of Azure Blob Storage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub azure: Option<AzureContainer>,
+
+    /// A bucket of Google Cloud Storage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gcs: Option<GcsBucket>,
 
     /// A volume in this namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -45,13 +53,31 @@ impl Store {
         }
     }
 
-    /// `s3://BUCKET/KEY` or `pvc://CLAIM/KEY`, for a whole key.
+    /// `s3://BUCKET`, `az://ACCOUNT/CONTAINER` or `gs://BUCKET`; `None` for a volume.
+    pub fn url(&self) -> Option<String> {
+        let s3 = self.s3.as_ref().map(|s3| format!("s3://{}", s3.bucket));
+        let azure = self.azure.as_ref();
+        let azure = azure.map(|azure| format!("az://{}/{}", azure.account, azure.container));
+        s3.or(azure).or(self.gcs.as_ref().map(|gcs| format!("gs://{}", gcs.bucket)))
+    }
+
+    /// A whole key below the [`url`](Self::url), or `pvc://CLAIM/KEY`.
     pub fn uri(&self, key: &str) -> String {
-        match (&self.s3, &self.volume) {
-            (Some(s3), _) => format!("s3://{}/{key}", s3.bucket),
+        match (self.url(), &self.volume) {
+            (Some(url), _) => format!("{url}/{key}"),
             (None, Some(volume)) => format!("pvc://{}/{key}", volume.claim_name),
             (None, None) => key.to_owned(),
         }
+    }
+
+    /// The Secrets that a backup to this store needs.
+    pub fn secret_names(&self) -> impl Iterator<Item = &String> {
+        let s3 = self.s3.iter().flat_map(|s3| [&s3.credentials_secret_name, &s3.ca_secret_name]);
+        let azure = self.azure.iter();
+        let azure = azure.flat_map(|azure| [&azure.credentials_secret_name, &azure.ca_secret_name]);
+        let gcs = self.gcs.iter();
+        let gcs = gcs.flat_map(|gcs| [&gcs.credentials_secret_name, &gcs.ca_secret_name]);
+        s3.chain(azure).chain(gcs).chain([&self.encryption_secret_name]).flatten()
     }
 }
 
@@ -98,6 +124,63 @@ impl Bucket {
         let scheme = if endpoint.contains("://") { "" } else { "https://" };
         Some(format!("{scheme}{endpoint}"))
     }
+}
+
+/// A container of Azure Blob Storage.
+#[derive(KubeSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AzureContainer {
+    /// Name of the storage account.
+    #[schemars(length(max = 255))]
+    #[x_kube(validation = forms::account())]
+    pub account: String,
+
+    /// Name of the container, which must exist.
+    #[schemars(length(max = 63))]
+    #[x_kube(validation = forms::container())]
+    pub container: String,
+
+    /// URL of the account, without the container. Default: `https://ACCOUNT.blob.core.windows.net`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
+    #[x_kube(validation = forms::cloud_endpoint())]
+    pub endpoint: Option<String>,
+
+    /// Secret with either AZURE_STORAGE_ACCOUNT_KEY or AZURE_STORAGE_SAS_TOKEN. Default: the workload identity of the Pod's ServiceAccount.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub credentials_secret_name: Option<String>,
+
+    /// Secret whose ca.crt has the certificate authority of the store, if that is not a public one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub ca_secret_name: Option<String>,
+}
+
+/// A bucket of Google Cloud Storage.
+#[derive(KubeSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GcsBucket {
+    /// Name of the bucket, which must exist.
+    #[schemars(length(max = 255))]
+    #[x_kube(validation = forms::gcs_bucket())]
+    pub bucket: String,
+
+    /// URL of the store, without the bucket. Default: `https://storage.googleapis.com`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
+    #[x_kube(validation = forms::cloud_endpoint())]
+    pub endpoint: Option<String>,
+
+    /// Secret whose key.json has the key of a service account. Default: the workload identity of the Pod's ServiceAccount.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub credentials_secret_name: Option<String>,
+
+    /// Secret whose ca.crt has the certificate authority of the store, if that is not a public one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub ca_secret_name: Option<String>,
 }
 
 /// A volume for backups.

@@ -5,6 +5,7 @@
 
 mod check;
 mod inherited;
+mod store;
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,8 @@ use crd::{
     QuorateBackupSchedule, QuorateCluster, RestoreFrom, Role, Store,
 };
 use k8s_openapi::api::core::v1::{
-    Container, EmptyDirVolumeSource, EnvVar, EnvVarSource, LocalObjectReference,
-    PersistentVolumeClaimVolumeSource, Pod, PodSpec, SecretKeySelector, Volume, VolumeMount,
+    Container, EmptyDirVolumeSource, EnvVar, EnvVarSource, LocalObjectReference, Pod, PodSpec,
+    SecretKeySelector, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Resource, ResourceExt as _};
@@ -33,11 +34,8 @@ pub const PROGRESS_PORT: i32 = METRICS_PORT;
 /// Label on these Pods: the name of the cluster.
 pub(crate) const BACKUP_OF_LABEL: &str = "quorate.dev/backup-of";
 
-const STORE_PATH: &str = "/var/backups/quorate";
 const SCRATCH_PATH: &str = "/var/tmp/quorate";
-const STORE_CA_PATH: &str = "/etc/quorate/store";
 const PASSWORD_PATH: &str = "/etc/quorate/root";
-const ENCRYPTION_PATH: &str = "/etc/quorate/encryption";
 
 /// The flags of a member that a restore needs too.
 const MEMBER_FLAGS: [&str; 4] =
@@ -244,6 +242,10 @@ pub fn add_restore(
     if restore.service_account_name.is_some() {
         spec.service_account_name.clone_from(&restore.service_account_name);
     }
+    for (key, value) in command.labels {
+        let value = restore.pod_template.labels.get(&key).cloned().unwrap_or(value);
+        pod.labels_mut().entry(key).or_insert(value);
+    }
 }
 
 /// With a part of the UID, so that a later backup of the same name gets its own snapshot.
@@ -287,6 +289,8 @@ struct Command {
     env: Vec<EnvVar>,
     volumes: Vec<Volume>,
     mounts: Vec<VolumeMount>,
+    /// The Pod's template may give them other values.
+    labels: BTreeMap<String, String>,
 }
 
 impl Command {
@@ -339,43 +343,6 @@ impl Command {
         }
     }
 
-    fn use_store(&mut self, store: &Store, read_only: bool) {
-        if let Some(secret) = &store.encryption_secret_name {
-            self.mount_secret("store-encryption", secret, ENCRYPTION_PATH);
-            self.flag("encryption-key-file", format!("{ENCRYPTION_PATH}/key"));
-        }
-        if let Some(volume) = &store.volume {
-            let volume = Volume {
-                name: "store".to_owned(),
-                persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
-                    claim_name: volume.claim_name.clone(),
-                    read_only: None,
-                }),
-                ..Volume::default()
-            };
-            self.mount(volume, STORE_PATH, read_only);
-            self.flag("store", STORE_PATH);
-        }
-        let Some(s3) = &store.s3 else { return };
-        self.flag("store", format!("s3://{}", s3.bucket));
-        self.optional_flag("s3-endpoint", s3.endpoint_url());
-        self.optional_flag("s3-region", s3.region.as_ref());
-        // The certificate of Amazon S3 does not cover a host name with more dots.
-        let needs_path = s3.endpoint.is_some() || s3.bucket.contains('.');
-        self.switch("s3-path-style", s3.path_style.unwrap_or(needs_path));
-        if let Some(secret) = &s3.ca_secret_name {
-            self.mount_secret("store-ca", secret, STORE_CA_PATH);
-            self.flag("s3-ca-file", format!("{STORE_CA_PATH}/ca.crt"));
-        }
-        if let Some(secret) = &s3.credentials_secret_name {
-            self.env.extend([
-                variable(secret, "AWS_ACCESS_KEY_ID", false),
-                variable(secret, "AWS_SECRET_ACCESS_KEY", false),
-                variable(secret, "AWS_SESSION_TOKEN", true),
-            ]);
-        }
-    }
-
     fn container(&self, command: &str, env: &[EnvVar], mounts: &[VolumeMount]) -> Container {
         let first = [command, "--result-file=/dev/termination-log"].map(str::to_owned);
         Container {
@@ -419,7 +386,7 @@ impl Command {
             metadata: ObjectMeta {
                 name: Some(name),
                 namespace: owner.namespace(),
-                labels: Some(labels(cluster, overrides)),
+                labels: Some(labels(cluster, self.labels, overrides)),
                 annotations: Some(overrides.annotations.clone()),
                 owner_references: Some(owner.controller_owner_ref(&()).into_iter().collect()),
                 ..ObjectMeta::default()
@@ -448,19 +415,19 @@ impl Command {
     }
 }
 
-fn labels(cluster: &str, overrides: &PodTemplate) -> BTreeMap<String, String> {
+fn labels(
+    cluster: &str,
+    mut labels: BTreeMap<String, String>,
+    overrides: &PodTemplate,
+) -> BTreeMap<String, String> {
     let own = [
         ("app.kubernetes.io/name", PROGRAM),
         ("app.kubernetes.io/managed-by", MANAGED_BY),
         (BACKUP_OF_LABEL, cluster),
     ];
-    let mut labels = overrides.labels.clone();
+    labels.extend(overrides.labels.clone());
     labels.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
     labels
-}
-
-fn variable(secret: &str, name: &str, optional: bool) -> EnvVar {
-    secret_variable(name, secret, name, optional)
 }
 
 pub(crate) fn secret_variable(name: &str, secret: &str, key: &str, optional: bool) -> EnvVar {

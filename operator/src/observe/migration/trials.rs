@@ -93,9 +93,7 @@ async fn missing_for_backup(scope: &Scope<'_>, store: &Store) -> Option<String> 
     {
         return missing("PersistentVolumeClaim", name);
     }
-    let of_bucket =
-        store.s3.iter().flat_map(|s3| [&s3.credentials_secret_name, &s3.ca_secret_name]);
-    let secrets: Vec<_> = of_bucket.chain([&store.encryption_secret_name]).flatten().collect();
+    let secrets: Vec<_> = store.secret_names().collect();
     for name in secrets {
         if is_missing(scope.api::<Secret>().get_opt(name)).await {
             return missing("Secret", name);

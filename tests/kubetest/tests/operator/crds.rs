@@ -103,6 +103,11 @@ fn creation_rules() -> Vec<CreationRule> {
         let permission = with(keys, &json!({"access": "Read"}));
         auth(json!({"roles": [{"name": "a", "permissions": [permission]}]}))
     };
+    let azure = |change: Value| {
+        let azure = with(json!({"account": "shop", "container": "backups"}), &change);
+        restore_by_key(json!({"store": {"s3": null, "azure": azure}}))
+    };
+    let gcs = |gcs: Value| restore_by_key(json!({"store": {"s3": null, "gcs": gcs}}));
     let compaction = |mode: &str, retention: &str| {
         options(json!({"autoCompaction": {"mode": mode, "retention": retention}}))
     };
@@ -397,7 +402,34 @@ fn creation_rules() -> Vec<CreationRule> {
         CreationRule {
             text: "set either store.s3",
             accepted: vec![restore_by_key(json!({}))],
-            rejected: vec![restore_by_key(json!({"store": {"s3": null}}))],
+            rejected: vec![
+                restore_by_key(json!({"store": {"s3": null}})),
+                restore_by_key(json!({"store": {"gcs": {"bucket": "b"}}})),
+                restore_by_key(json!({"store": {"volume": {"claimName": "a"}}})),
+            ],
+        },
+        CreationRule {
+            text: "expected only the name of the storage account",
+            accepted: vec![azure(json!({}))],
+            rejected: vec![azure(json!({"account": "shop.blob.core.windows.net"}))],
+        },
+        CreationRule {
+            text: "expected only the name of the container",
+            accepted: vec![azure(json!({"container": "a-1"}))],
+            rejected: vec![azure(json!({"container": "backups/etcd"}))],
+        },
+        CreationRule {
+            text: "expected a URL without a container",
+            accepted: vec![azure(json!({"endpoint": "http://azurite:10000/shop"}))],
+            rejected: vec![
+                azure(json!({"endpoint": "https://shop.example/backups?sv=1"})),
+                gcs(json!({"bucket": "b", "endpoint": "gs://b"})),
+            ],
+        },
+        CreationRule {
+            text: "expected the name of a bucket in lower case",
+            accepted: vec![gcs(json!({"bucket": "a_b.c"}))],
+            rejected: vec![gcs(json!({"bucket": "gs://b"}))],
         },
         CreationRule {
             text: "spec.membership.replaceFailedAfter",

@@ -20,6 +20,7 @@ mod backup;
 mod bench;
 mod charts;
 mod client_service;
+mod clouds;
 #[path = "../kube/control.rs"]
 #[expect(dead_code, reason = "the other tests of this package use the rest of it")]
 mod control;

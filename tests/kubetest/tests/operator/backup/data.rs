@@ -12,7 +12,7 @@ use testkit::Rng;
 use tokio::runtime::Runtime;
 use tonic::transport::Channel;
 
-pub(super) struct Data {
+pub(crate) struct Data {
     client: KvClient<Channel>,
     leases: LeaseClient<Channel>,
     runtime: Runtime,
@@ -20,7 +20,7 @@ pub(super) struct Data {
 
 impl Data {
     /// Connects to `host:port`.
-    pub(super) fn of(endpoint: &str) -> Self {
+    pub(crate) fn of(endpoint: &str) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.expect("the runtime can be created");
         let channel = Channel::from_shared(format!("http://{endpoint}")).expect("a URL");
@@ -38,7 +38,7 @@ impl Data {
         response.expect("the write succeeds").into_inner().header.expect("a header").revision
     }
 
-    pub(super) fn put(&self, key: &str, value: &str) -> i64 {
+    pub(crate) fn put(&self, key: &str, value: &str) -> i64 {
         self.write([put(key, value.to_owned(), 0)])
     }
 
@@ -55,7 +55,7 @@ impl Data {
     }
 
     /// Writes values of 8000 bytes. Half of each value cannot be compressed.
-    pub(super) fn fill(&self, megabytes: usize) {
+    pub(crate) fn fill(&self, megabytes: usize) {
         let mut rng = Rng::new(1);
         for batch in 0..megabytes {
             self.write((0..125).map(|number| {
@@ -67,7 +67,7 @@ impl Data {
     }
 
     /// All keys with their values, revisions, versions and leases, read in pages.
-    pub(super) fn all(&self) -> impl Iterator<Item = KeyValue> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = KeyValue> {
         let mut request = RangeRequest {
             key: "\0".into(),
             range_end: "\0".into(),

@@ -19,7 +19,7 @@ use crate::cluster::STEP;
 use crate::world::whole;
 
 impl Tool {
-    pub(super) fn archiver(&self) -> Process {
+    pub(crate) fn archiver(&self) -> Process {
         let log = File::create(self.s3.dir().join("archiver.log"))
             .expect("the test directory is writable");
         spawn(self.command("archive").arg("--interval-ms=100").stderr(log))
@@ -29,7 +29,7 @@ impl Tool {
         fs::read_to_string(self.s3.dir().join("archiver.log")).unwrap_or_default()
     }
 
-    pub(super) fn until_logged(&self, part: &str) {
+    pub(crate) fn until_logged(&self, part: &str) {
         eventually(part, STEP, || {
             let log = self.archiver_log();
             log.contains(part).then_some(()).ok_or(log)

@@ -50,12 +50,12 @@ pub(super) enum Fault {
     Flip,
 }
 
-pub(super) struct S3 {
+pub(crate) struct S3 {
     /// Through the proxy.
     pub url: String,
     pub direct_url: String,
     pub authority: Authority,
-    pub front: Front,
+    pub(super) front: Front,
     proxy: FaultyLink,
     _server: Process,
     dir: TempDir,
@@ -112,7 +112,7 @@ impl S3 {
     }
 
     /// A directory for other files of the test.
-    pub(super) fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 

@@ -11,13 +11,13 @@ use super::s3::{BUCKET, CREDENTIALS, DOMAIN, S3};
 use crate::control::kill_with_thread;
 
 /// Starts a process that ends with the test's thread at the latest.
-pub(super) fn spawn(command: &mut Command) -> Process {
+pub(crate) fn spawn(command: &mut Command) -> Process {
     Process::spawn(kill_with_thread(command))
 }
 
 /// Returns the output of a command, or the last line of its log if it exits with an error.
 #[track_caller]
-pub(super) fn outcome(command: &mut Command) -> Result<String, String> {
+pub(crate) fn outcome(command: &mut Command) -> Result<String, String> {
     let output = command.output().expect("the program can be started");
     let log = String::from_utf8_lossy(&output.stderr);
     match output.status.code() {
@@ -27,21 +27,23 @@ pub(super) fn outcome(command: &mut Command) -> Result<String, String> {
     }
 }
 
-pub(super) fn text(value: &Value) -> &str {
+pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-pub(super) struct Tool {
+pub(crate) struct Tool {
     pub data: Data,
     pub cluster: Cluster,
     pub s3: S3,
     /// Additional flags of every command. The last value of a flag counts.
     pub flags: Vec<String>,
+    /// Additional variables of every command.
+    pub variables: Vec<(&'static str, String)>,
     members: Cell<u32>,
 }
 
 impl Tool {
-    pub(super) fn start(test: &str, kind: Kind) -> Option<Self> {
+    pub(crate) fn start(test: &str, kind: Kind) -> Option<Self> {
         let s3 = S3::start(test, "http")?;
         let cluster = Cluster::start(&Spec::of(kind, 1))?;
         Some(Self {
@@ -49,6 +51,7 @@ impl Tool {
             cluster,
             s3,
             flags: Vec::new(),
+            variables: Vec::new(),
             members: Cell::new(0),
         })
     }
@@ -60,15 +63,16 @@ impl Tool {
     }
 
     /// The directory in the store is `d`.
-    pub(super) fn command(&self, name: &str) -> Command {
+    pub(crate) fn command(&self, name: &str) -> Command {
         let mut command = Command::new(testkit::quorate().with_file_name("quorate-backup"));
         command.env_clear().envs(CREDENTIALS).env("TMPDIR", self.s3.dir());
+        command.envs(self.variables.iter().cloned());
         command.args([name, "--store", &format!("s3://{BUCKET}"), "--s3-endpoint", &self.s3.url]);
         command
             .args((!self.s3.url.ends_with(DOMAIN)).then_some("--s3-path-style"))
             .arg("--s3-retries=2")
             .args(&self.flags);
-        if name != "restore" {
+        if name != "restore" && name != "check" {
             command.arg("--directory=d");
         }
         if name == "save" || name == "archive" {
@@ -78,7 +82,7 @@ impl Tool {
     }
 
     /// Returns the manifest.
-    pub(super) fn save(&self, name: &str) -> Result<Value, String> {
+    pub(crate) fn save(&self, name: &str) -> Result<Value, String> {
         let manifest = outcome(self.command("save").args(["--name", name]))?;
         Ok(serde_json::from_str(&manifest).expect("the result is JSON"))
     }
@@ -96,7 +100,7 @@ impl Tool {
 
     /// Restores a member and starts it.
     #[track_caller]
-    pub(super) fn restore(&self, manifest: &Value, flags: &[&str]) -> Member {
+    pub(crate) fn restore(&self, manifest: &Value, flags: &[&str]) -> Member {
         let (mut member, mut command) = self.prepare(manifest);
         outcome(command.args(flags)).expect("the restore succeeds");
         member.start();
@@ -105,14 +109,14 @@ impl Tool {
 
     /// Asserts that a restore fails with this text, and leaves nothing on which a member would start.
     #[track_caller]
-    pub(super) fn assert_rejected(&self, manifest: &Value, flags: &[&str], expected: &str) {
+    pub(crate) fn assert_rejected(&self, manifest: &Value, flags: &[&str], expected: &str) {
         let (member, mut command) = self.prepare(manifest);
         super::assert_contains(&outcome(command.args(flags)).expect_err(expected), expected);
         assert!(!member.data_dir.join("member").exists());
     }
 
     #[track_caller]
-    pub(super) fn assert_same_data(&self, member: &Member) {
+    pub(crate) fn assert_same_data(&self, member: &Member) {
         assert!(Data::of(&member.endpoint()).all().eq(self.data.all()), "the keys differ");
     }
 

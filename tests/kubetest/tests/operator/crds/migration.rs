@@ -39,7 +39,7 @@ pub(super) fn creation_rules() -> Vec<CreationRule> {
         ("set either migration.from or migration.to", to(), with(from(), &to())),
         ("migration allows no replicas 0", from(), spec(json!({"replicas": 0}))),
         ("migration allows no replicas 0", from(), spec(json!({"bootstrap": {"adopt": true}}))),
-        ("set either store.s3 or store.volume", store(json!({})), store(json!({"volume": {"claimName": "a"}}))),
+        ("set either store.s3, store.azure, store.gcs or store.volume", store(json!({})), store(json!({"volume": {"claimName": "a"}}))),
         ("expected names that are separated by single slashes", store(json!({"prefix": "a/b"})), store(json!({"prefix": "a//b"}))),
         ("expected only the name of the bucket", s3("bucket", "a"), s3("bucket", "s3://a")),
         ("expected the URL of the store", s3("endpoint", "http://minio:9000"), s3("endpoint", "a b")),
