@@ -996,6 +996,42 @@ spec:
                         rule: self.matches(r'^((\{member\}\.)?([a-z0-9]([a-z0-9-]*[a-z0-9])?\.)*[a-z0-9]([a-z0-9-]*[a-z0-9])?|\[[0-9a-f:]+\]):[1-9][0-9]{0,4}$')
                     maxItems: 8
                     type: array
+                  audit:
+                    description: 'An audit log on the volume of each member, which `kubectl quorate audit` searches. Default: none.'
+                    properties:
+                      maxSize:
+                        description: Space for the log on each member's volume, such as 1Gi; at least 1Mi. Beyond it the oldest lines are removed.
+                        maxLength: 20
+                        pattern: ^[0-9]{1,18}(([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi))?$
+                        x-kubernetes-int-or-string: true
+                      onFailure:
+                        description: 'What happens while the log cannot be written. Default: Drop.'
+                        enum:
+                        - Drop
+                        - Refuse
+                        - null
+                        type: string
+                      reads:
+                        description: 'Prefixes of the keys whose reads and watches are logged, in the same form. Default: none.'
+                        items:
+                          maxLength: 256
+                          type: string
+                        maxItems: 64
+                        type: array
+                      writes:
+                        description: 'Prefixes of the keys whose changes are logged; \xNN stands for a byte, and the empty prefix for all keys. Default: all keys.'
+                        items:
+                          maxLength: 256
+                          type: string
+                        maxItems: 64
+                        type: array
+                    required:
+                    - maxSize
+                    type: object
+                    x-kubernetes-validations:
+                    - message: options.audit.maxSize must be at least 1Mi
+                      reason: FieldValueInvalid
+                      rule: 'type(self.maxSize) != int && !isQuantity(self.maxSize) || (type(self.maxSize) == int ? quantity(''0'').add(int(self.maxSize)) : quantity(self.maxSize)).compareTo(quantity(''1Mi'')) >= 0'
                   autoCompaction:
                     description: Automatic compaction of old revisions. Without it, revisions are kept until a client compacts the store.
                     properties:
@@ -1037,9 +1073,9 @@ spec:
                       - message: 'options.extraArgs must not have this flag: the operator controls it, or it endangers the data'
                         rule: '!self.matches(''^--(name|data-dir|wal-dir|listen-[a-z-]+|initial-advertise-peer-urls|initial-cluster(-state|-token)?|discovery-[a-z-]+|strict-reconfig-check|quorate-membership-rule|hold-cluster-version|max-learners|pre-vote|(peer-)?(client-)?(cert|key)-file|(peer-)?(client-cert-auth|trusted-ca-file|auto-tls)|(client|peer)-cert-allowed-(cn|hostname)|peer-skip-client-san-verification|self-signed-cert-validity|force-new-cluster|unsafe-no-fsync|config-file|version)(=|$)'')'
                       - message: options.extraArgs must not have a flag that has its own field; see `kubectl explain quoratecluster.spec.options`
-                        rule: '!self.matches(''^--(advertise-client-urls|auto-compaction-(mode|retention)|auto-defrag|election-timeout|heartbeat-interval|log-(level|format)|max-request-bytes|max-txn-ops|quota-backend-bytes|snapshot-count|watch-progress-notify-interval)(=|$)'')'
+                        rule: '!self.matches(''^--(advertise-client-urls|audit-[a-z-]+|auto-compaction-(mode|retention)|auto-defrag|election-timeout|heartbeat-interval|log-(level|format)|max-request-bytes|max-txn-ops|quota-backend-bytes|snapshot-count|watch-progress-notify-interval)(=|$)'')'
                       - message: options.extraArgs has an unknown flag or an invalid value, expected --NAME=VALUE as in `quorate help flags`
-                        rule: self.matches('^--(name|data-dir|wal-dir|listen-[a-z-]+|initial-advertise-peer-urls|initial-cluster(-state|-token)?|discovery-[a-z-]+|strict-reconfig-check|quorate-membership-rule|hold-cluster-version|max-learners|pre-vote|(peer-)?(client-)?(cert|key)-file|(peer-)?(client-cert-auth|trusted-ca-file|auto-tls)|(client|peer)-cert-allowed-(cn|hostname)|peer-skip-client-san-verification|self-signed-cert-validity|force-new-cluster|unsafe-no-fsync|config-file|version)(=|$)') || self.matches('^--(advertise-client-urls|auto-compaction-(mode|retention)|auto-defrag|election-timeout|heartbeat-interval|log-(level|format)|max-request-bytes|max-txn-ops|quota-backend-bytes|snapshot-count|watch-progress-notify-interval)(=|$)') || self.matches('^--((auth-token-ttl|backend-batch-limit|bcrypt-cost|bootstrap-defrag-threshold-megabytes|compaction-batch-limit|distributed-tracing-sampling-rate|index-cache-min-bytes|max-concurrent-streams|max-snapshots|max-wals|snapshot-catchup-entries)=([0-9]{1,10})|(backend-batch-interval|compaction-sleep-interval|(compact-hash|corrupt|downgrade)-check-time|grpc-keepalive-(min-time|interval|timeout)|raft-(read|write)-timeout|scrub-interval|warning-(apply|unary-request)-duration)=(0|([0-9]{1,6}([.][0-9]+)?(ns|us|ms|s|m|h))+)|(auto-(repair|withdraw)|enable-(distributed-tracing|grpc-gateway|log-rotation|pprof)|initial-election-tick-advance|memory-mlock|repair-diverged|socket-reuse-(port|address)|usage)=(true|false)|(metrics)=(basic|extensive)|(tls-(min|max)-version)=(|TLS1[.][23])|(feature-gates)=(([A-Za-z]+=(true|false)(,|$))*)|(auth-token|cipher-suites|(client|peer)-crl-file|cors|distributed-tracing-(address|instance-id|service-name)|host-whitelist|log-(outputs|rotation-config-json)|logger|v2-deprecation)=(.*))$')
+                        rule: self.matches('^--(name|data-dir|wal-dir|listen-[a-z-]+|initial-advertise-peer-urls|initial-cluster(-state|-token)?|discovery-[a-z-]+|strict-reconfig-check|quorate-membership-rule|hold-cluster-version|max-learners|pre-vote|(peer-)?(client-)?(cert|key)-file|(peer-)?(client-cert-auth|trusted-ca-file|auto-tls)|(client|peer)-cert-allowed-(cn|hostname)|peer-skip-client-san-verification|self-signed-cert-validity|force-new-cluster|unsafe-no-fsync|config-file|version)(=|$)') || self.matches('^--(advertise-client-urls|audit-[a-z-]+|auto-compaction-(mode|retention)|auto-defrag|election-timeout|heartbeat-interval|log-(level|format)|max-request-bytes|max-txn-ops|quota-backend-bytes|snapshot-count|watch-progress-notify-interval)(=|$)') || self.matches('^--((auth-token-ttl|backend-batch-limit|bcrypt-cost|bootstrap-defrag-threshold-megabytes|compaction-batch-limit|distributed-tracing-sampling-rate|index-cache-min-bytes|max-concurrent-streams|max-snapshots|max-wals|snapshot-catchup-entries)=([0-9]{1,10})|(backend-batch-interval|compaction-sleep-interval|(compact-hash|corrupt|downgrade)-check-time|grpc-keepalive-(min-time|interval|timeout)|raft-(read|write)-timeout|scrub-interval|warning-(apply|unary-request)-duration)=(0|([0-9]{1,6}([.][0-9]+)?(ns|us|ms|s|m|h))+)|(auto-(repair|withdraw)|enable-(distributed-tracing|grpc-gateway|log-rotation|pprof)|initial-election-tick-advance|memory-mlock|repair-diverged|socket-reuse-(port|address)|usage)=(true|false)|(metrics)=(basic|extensive)|(tls-(min|max)-version)=(|TLS1[.][23])|(feature-gates)=(([A-Za-z]+=(true|false)(,|$))*)|(auth-token|cipher-suites|(client|peer)-crl-file|cors|distributed-tracing-(address|instance-id|service-name)|host-whitelist|log-(outputs|rotation-config-json)|logger|v2-deprecation)=(.*))$')
                     maxItems: 64
                     type: array
                   heartbeatInterval:
@@ -4433,6 +4469,9 @@ spec:
             - message: 'options.quotaBackendBytes must be less than storage.size: the volume also holds the log, and a full volume stops a member before it reaches the quota'
               reason: FieldValueInvalid
               rule: '!has(self.options.quotaBackendBytes) || type(self.options.quotaBackendBytes) != int && !isQuantity(self.options.quotaBackendBytes) || type(self.storage.size) != int && !isQuantity(self.storage.size) || (type(self.options.quotaBackendBytes) == int ? quantity(''0'').add(int(self.options.quotaBackendBytes)) : quantity(self.options.quotaBackendBytes)).compareTo((type(self.storage.size) == int ? quantity(''0'').add(int(self.storage.size)) : quantity(self.storage.size))) < 0'
+            - message: 'options.audit.maxSize must be less than storage.size: the audit log shares the volume with the data'
+              reason: FieldValueInvalid
+              rule: '!has(self.options.audit) || type(self.options.audit.maxSize) != int && !isQuantity(self.options.audit.maxSize) || type(self.storage.size) != int && !isQuantity(self.storage.size) || (type(self.options.audit.maxSize) == int ? quantity(''0'').add(int(self.options.audit.maxSize)) : quantity(self.options.audit.maxSize)).compareTo((type(self.storage.size) == int ? quantity(''0'').add(int(self.storage.size)) : quantity(self.storage.size))) < 0'
             - message: set either bootstrap.adopt or bootstrap.restoreFrom
               reason: FieldValueInvalid
               rule: '!self.bootstrap.adopt || !has(self.bootstrap.restoreFrom)'
@@ -5097,6 +5136,42 @@ spec:
                               type: string
                             maxItems: 8
                             type: array
+                          audit:
+                            description: 'An audit log on the volume of each member, which `kubectl quorate audit` searches. Default: none.'
+                            properties:
+                              maxSize:
+                                description: Space for the log on each member's volume, such as 1Gi; at least 1Mi. Beyond it the oldest lines are removed.
+                                maxLength: 20
+                                pattern: ^[0-9]{1,18}(([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi))?$
+                                x-kubernetes-int-or-string: true
+                              onFailure:
+                                description: 'What happens while the log cannot be written. Default: Drop.'
+                                enum:
+                                - Drop
+                                - Refuse
+                                - null
+                                type: string
+                              reads:
+                                description: 'Prefixes of the keys whose reads and watches are logged, in the same form. Default: none.'
+                                items:
+                                  maxLength: 256
+                                  type: string
+                                maxItems: 64
+                                type: array
+                              writes:
+                                description: 'Prefixes of the keys whose changes are logged; \xNN stands for a byte, and the empty prefix for all keys. Default: all keys.'
+                                items:
+                                  maxLength: 256
+                                  type: string
+                                maxItems: 64
+                                type: array
+                            required:
+                            - maxSize
+                            type: object
+                            x-kubernetes-validations:
+                            - message: options.audit.maxSize must be at least 1Mi
+                              reason: FieldValueInvalid
+                              rule: 'type(self.maxSize) != int && !isQuantity(self.maxSize) || (type(self.maxSize) == int ? quantity(''0'').add(int(self.maxSize)) : quantity(self.maxSize)).compareTo(quantity(''1Mi'')) >= 0'
                           autoCompaction:
                             description: Automatic compaction of old revisions. Without it, revisions are kept until a client compacts the store.
                             properties:
@@ -5135,9 +5210,9 @@ spec:
                               - message: 'options.extraArgs must not have this flag: the operator controls it, or it endangers the data'
                                 rule: '!self.matches(''^--(name|data-dir|wal-dir|listen-[a-z-]+|initial-advertise-peer-urls|initial-cluster(-state|-token)?|discovery-[a-z-]+|strict-reconfig-check|quorate-membership-rule|hold-cluster-version|max-learners|pre-vote|(peer-)?(client-)?(cert|key)-file|(peer-)?(client-cert-auth|trusted-ca-file|auto-tls)|(client|peer)-cert-allowed-(cn|hostname)|peer-skip-client-san-verification|self-signed-cert-validity|force-new-cluster|unsafe-no-fsync|config-file|version)(=|$)'')'
                               - message: options.extraArgs must not have a flag that has its own field; see `kubectl explain quoratecluster.spec.options`
-                                rule: '!self.matches(''^--(advertise-client-urls|auto-compaction-(mode|retention)|auto-defrag|election-timeout|heartbeat-interval|log-(level|format)|max-request-bytes|max-txn-ops|quota-backend-bytes|snapshot-count|watch-progress-notify-interval)(=|$)'')'
+                                rule: '!self.matches(''^--(advertise-client-urls|audit-[a-z-]+|auto-compaction-(mode|retention)|auto-defrag|election-timeout|heartbeat-interval|log-(level|format)|max-request-bytes|max-txn-ops|quota-backend-bytes|snapshot-count|watch-progress-notify-interval)(=|$)'')'
                               - message: options.extraArgs has an unknown flag or an invalid value, expected --NAME=VALUE as in `quorate help flags`
-                                rule: self.matches('^--(name|data-dir|wal-dir|listen-[a-z-]+|initial-advertise-peer-urls|initial-cluster(-state|-token)?|discovery-[a-z-]+|strict-reconfig-check|quorate-membership-rule|hold-cluster-version|max-learners|pre-vote|(peer-)?(client-)?(cert|key)-file|(peer-)?(client-cert-auth|trusted-ca-file|auto-tls)|(client|peer)-cert-allowed-(cn|hostname)|peer-skip-client-san-verification|self-signed-cert-validity|force-new-cluster|unsafe-no-fsync|config-file|version)(=|$)') || self.matches('^--(advertise-client-urls|auto-compaction-(mode|retention)|auto-defrag|election-timeout|heartbeat-interval|log-(level|format)|max-request-bytes|max-txn-ops|quota-backend-bytes|snapshot-count|watch-progress-notify-interval)(=|$)') || self.matches('^--((auth-token-ttl|backend-batch-limit|bcrypt-cost|bootstrap-defrag-threshold-megabytes|compaction-batch-limit|distributed-tracing-sampling-rate|index-cache-min-bytes|max-concurrent-streams|max-snapshots|max-wals|snapshot-catchup-entries)=([0-9]{1,10})|(backend-batch-interval|compaction-sleep-interval|(compact-hash|corrupt|downgrade)-check-time|grpc-keepalive-(min-time|interval|timeout)|raft-(read|write)-timeout|scrub-interval|warning-(apply|unary-request)-duration)=(0|([0-9]{1,6}([.][0-9]+)?(ns|us|ms|s|m|h))+)|(auto-(repair|withdraw)|enable-(distributed-tracing|grpc-gateway|log-rotation|pprof)|initial-election-tick-advance|memory-mlock|repair-diverged|socket-reuse-(port|address)|usage)=(true|false)|(metrics)=(basic|extensive)|(tls-(min|max)-version)=(|TLS1[.][23])|(feature-gates)=(([A-Za-z]+=(true|false)(,|$))*)|(auth-token|cipher-suites|(client|peer)-crl-file|cors|distributed-tracing-(address|instance-id|service-name)|host-whitelist|log-(outputs|rotation-config-json)|logger|v2-deprecation)=(.*))$')
+                                rule: self.matches('^--(name|data-dir|wal-dir|listen-[a-z-]+|initial-advertise-peer-urls|initial-cluster(-state|-token)?|discovery-[a-z-]+|strict-reconfig-check|quorate-membership-rule|hold-cluster-version|max-learners|pre-vote|(peer-)?(client-)?(cert|key)-file|(peer-)?(client-cert-auth|trusted-ca-file|auto-tls)|(client|peer)-cert-allowed-(cn|hostname)|peer-skip-client-san-verification|self-signed-cert-validity|force-new-cluster|unsafe-no-fsync|config-file|version)(=|$)') || self.matches('^--(advertise-client-urls|audit-[a-z-]+|auto-compaction-(mode|retention)|auto-defrag|election-timeout|heartbeat-interval|log-(level|format)|max-request-bytes|max-txn-ops|quota-backend-bytes|snapshot-count|watch-progress-notify-interval)(=|$)') || self.matches('^--((auth-token-ttl|backend-batch-limit|bcrypt-cost|bootstrap-defrag-threshold-megabytes|compaction-batch-limit|distributed-tracing-sampling-rate|index-cache-min-bytes|max-concurrent-streams|max-snapshots|max-wals|snapshot-catchup-entries)=([0-9]{1,10})|(backend-batch-interval|compaction-sleep-interval|(compact-hash|corrupt|downgrade)-check-time|grpc-keepalive-(min-time|interval|timeout)|raft-(read|write)-timeout|scrub-interval|warning-(apply|unary-request)-duration)=(0|([0-9]{1,6}([.][0-9]+)?(ns|us|ms|s|m|h))+)|(auto-(repair|withdraw)|enable-(distributed-tracing|grpc-gateway|log-rotation|pprof)|initial-election-tick-advance|memory-mlock|repair-diverged|socket-reuse-(port|address)|usage)=(true|false)|(metrics)=(basic|extensive)|(tls-(min|max)-version)=(|TLS1[.][23])|(feature-gates)=(([A-Za-z]+=(true|false)(,|$))*)|(auth-token|cipher-suites|(client|peer)-crl-file|cors|distributed-tracing-(address|instance-id|service-name)|host-whitelist|log-(outputs|rotation-config-json)|logger|v2-deprecation)=(.*))$')
                             maxItems: 64
                             type: array
                           heartbeatInterval:

@@ -4,6 +4,7 @@
 //!
 //! [`build`] is the list of the steps. Their order is the order of the errors and warnings.
 
+mod audit_log;
 pub(crate) mod diagnostics;
 pub(crate) mod log;
 pub(crate) mod member;
@@ -46,6 +47,7 @@ pub(crate) struct Config {
     pub tracing: Option<telemetry::trace::Settings>,
     pub rpc: rpc::Config,
     pub log: Log,
+    pub audit: Option<audit::Config>,
 }
 
 /// Validates the settings and builds the configuration. Warnings are added to `warn`.
@@ -94,6 +96,7 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
         tracing: diagnostics::tracing(given)?,
         rpc,
         log,
+        audit: audit_log::settings(given, warn)?,
     })
 }
 
@@ -272,6 +275,9 @@ mod tests {
         assert!(text("--listen-peer-urls 127.0.0.1:2380").contains("URL scheme"));
         let rate = "--enable-distributed-tracing --distributed-tracing-sampling-rate=1000001";
         assert!(text(rate).contains("\"1000001\""));
+        assert!(text("--audit-writes=/a,").contains("\"/a,\" for flag --audit-writes"));
+        assert!(text("--audit-log-max-bytes=-1").contains("\"-1\""));
+        assert!(text("--audit-on-failure=refuse").contains("set --audit-log-path"));
         assert!(text("--initial-cluster a").contains("name=peerURL"));
         assert!(text("--initial-cluster-state old").contains("expected new or existing"));
         assert!(text("--auto-compaction-mode x").contains("unknown auto-compaction-mode"));
@@ -393,6 +399,7 @@ mod tests {
             ("metrics", "extensive", ""),
             ("logger", "capnslog", ""),
             ("log-level", "debug", ""),
+            ("audit-on-failure", "refuse", "--audit-log-path=a.log"),
             ("log-format", "console", ""),
             ("enable-log-rotation", "true", "--log-outputs=a.log"),
             (

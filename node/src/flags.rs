@@ -183,6 +183,13 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "log-rotation-config-json" Text, "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}", "Log rotation: the size of a file in MiB, the age in days and the number of backups to keep (0 is unlimited), local time in their names, and gzip.";
     "warning-unary-request-duration" Duration, "300ms", "Set time duration after which a warning is logged if a unary request takes more than this duration.";
 
+    ["Audit log"]
+    "audit-log-path" Text, "", "File for one line of JSON about each selected call; empty turns the audit log off. A link or a device, such as /dev/stdout, is not rotated.";
+    "audit-log-max-bytes" Int, "1073741824", "Size of the audit log with its rotated files, beyond which the oldest is removed.";
+    "audit-writes" Text, "all", "Keys whose changes are in the audit log: all, none, or a comma-separated list of prefixes.";
+    "audit-reads" Text, "none", "Keys whose reads and watches are in the audit log: all, none, or a comma-separated list of prefixes.";
+    "audit-on-failure" Text, "drop", "While the audit log cannot be written: drop and count its lines, or refuse the selected calls, each of which then waits for a sync of the log.";
+
     ["Distributed tracing"]
     "enable-distributed-tracing" Bool, "false", "Send spans of calls to an OpenTelemetry collector.";
     "distributed-tracing-address" Text, "localhost:4317", "Distributed tracing collector address.";

@@ -59,6 +59,7 @@ fn dispatch(arguments: &[String]) -> ExitCode {
         Some("explain") => command(explain::main(&arguments[1..]), 2),
         Some("top") => command(top::main(&arguments[1..]), 2),
         Some("console") => command(console::main(&arguments[1..]), 2),
+        Some("audit") => command(audit_search::main(&arguments[1..]), 2),
         Some("migrate") => {
             migrate::main(&arguments[1..], review::command_line, mirror_member::read)
                 .unwrap_or_else(|error| command(Err(error), 2))

@@ -86,8 +86,9 @@ fn accepted(arguments: &[String], errors: &mut Vec<String>) -> Vec<(&'static Fla
 
 /// Whether a flag means the same on every machine, and its value is no secret.
 fn is_portable(flag: &Flag) -> bool {
-    const PARTS: [&str; 8] = [
+    const PARTS: [&str; 9] = [
         "-file",
+        "-path",
         "-dir",
         "log-outputs",
         "log-rotation",

@@ -51,6 +51,28 @@ pub(crate) enum Stopped {
     ForRepair(String),
 }
 
+/// The audit log, which is closed on every way out of [`run`].
+struct AuditLog(Option<Arc<audit::Log>>);
+
+impl AuditLog {
+    fn open(config: &Config) -> Result<Self> {
+        let Some(settings) = &config.audit else { return Ok(Self(None)) };
+        let log =
+            audit::Log::open(settings.clone(), &config.member.cluster.name).with_context(|| {
+                format!("--audit-log-path: cannot write {}", settings.path.display())
+            })?;
+        Ok(Self(Some(log)))
+    }
+}
+
+impl Drop for AuditLog {
+    fn drop(&mut self) {
+        if let Some(log) = &self.0 {
+            log.close();
+        }
+    }
+}
+
 /// Runs a member until a signal, its removal or an error stops it.
 pub(crate) fn run(mut config: Config) -> Result<Stopped> {
     let limits = process_limits::apply();
@@ -61,14 +83,16 @@ pub(crate) fn run(mut config: Config) -> Result<Stopped> {
         tracing::info!(path = "/debug/pprof", "pprof is enabled");
     }
     let peers_runtime = runtime().context("the peers' runtime")?;
+    let Ports { peers, clients } = ports::open(&config)?;
+    let starting = Starting::answer(&clients).context("the thread that reports the start")?;
+    let audit_log = AuditLog::open(&config)?;
     let surroundings = Surroundings {
         disk: Arc::new(RealDisk),
         clock: Arc::new(RealClock::new()),
         serving_runtimes: serving_runtimes(),
         peers_runtime: peers_runtime.handle().clone(),
+        audit: audit_log.0.clone(),
     };
-    let Ports { peers, clients } = ports::open(&config)?;
-    let starting = Starting::answer(&clients).context("the thread that reports the start")?;
 
     let planned = plan(surroundings.disk.as_ref(), config.discovery.as_ref(), &mut config.member);
     let start = before_serving(&peers_runtime, &peers, planned)?;

@@ -33,6 +33,7 @@ pub(crate) const CRATES: &[Crate] = &[
     pure("schedule", &[]),
     normal("platform", &[]),
     normal("metrics", &[]),
+    normal("audit", &["api", "metrics", "usage"]),
     normal("x509", &[]),
     normal("jwt", &["x509"]),
     normal("dns", &[]),
@@ -61,6 +62,7 @@ pub(crate) const CRATES: &[Crate] = &[
         &[
             "api",
             "apply",
+            "audit",
             "auth",
             "backend",
             "client",
@@ -88,6 +90,7 @@ pub(crate) const CRATES: &[Crate] = &[
         &[
             "api",
             "apply",
+            "audit",
             "auth",
             "failpoint",
             "health",
@@ -104,6 +107,7 @@ pub(crate) const CRATES: &[Crate] = &[
         ],
     ),
     normal("cli", &[]),
+    normal("audit-search", &["audit", "cli", "usage"]),
     normal("connect", &["api", "cli", "client", "dns", "usage"]),
     normal("discovery", &["api", "client", "dns", "membership", "raftpb"]),
     normal("local", &["api", "cli", "client", "connect"]),
@@ -172,6 +176,8 @@ pub(crate) const CRATES: &[Crate] = &[
     normal(
         "quorate",
         &[
+            "audit",
+            "audit-search",
             "bench",
             "console",
             "discovery",
@@ -228,7 +234,10 @@ pub(crate) const CRATES: &[Crate] = &[
             "usage",
         ],
     ),
-    normal("kubectl-quorate", &["api", "cli", "client", "connect", "crd", "explain", "manifests"]),
+    normal(
+        "kubectl-quorate",
+        &["api", "audit-search", "cli", "client", "connect", "crd", "explain", "manifests"],
+    ),
     // tests
     normal("testplatform", &["platform"]),
     normal("fuzz", &["platform", "testplatform"]),

@@ -15,6 +15,7 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ("explain", "Diagnose a cluster and suggest what to do"),
     ("top", "Show what fills a store and who loads it"),
     ("console", "Serve a read-only web page about a cluster"),
+    ("audit", "Search the audit logs: who deleted a key?"),
     ("migrate check", "Check whether an etcd cluster can move to Quorate, or back"),
     ("migrate mirror", "Copy a running cluster that Quorate cannot join"),
     ("migrate verify", "Compare the data of all members by their hashes"),
@@ -28,6 +29,7 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
 
 /// The values that shells suggest for a flag of the member.
 const CHOICES: &[(&str, &[&str])] = &[
+    ("audit-on-failure", &["drop", "refuse"]),
     ("auto-compaction-mode", &["periodic", "revision"]),
     ("hold-cluster-version", &["3.5", "3.6", "3.7"]),
     ("initial-cluster-state", &["new", "existing"]),
@@ -83,6 +85,7 @@ pub(super) fn program() -> Command {
             explain::definition().name("explain"),
             top::definition().name("top"),
             console::definition().name("console"),
+            audit_search::definition().name("audit"),
             migrate::definition().name("migrate"),
             replace::definition().name("repair"),
             offline::definition().name("util"),
@@ -116,7 +119,7 @@ fn argument(flag: &Flag) -> Arg {
     }
     match flag.name.rsplit('-').next() {
         Some("dir") => argument.value_name("DIR").value_hint(ValueHint::DirPath),
-        Some("file" | "cert" | "key" | "cacert") => {
+        Some("file" | "path" | "cert" | "key" | "cacert") => {
             argument.value_name("FILE").value_hint(ValueHint::FilePath)
         }
         _ => argument.value_hint(ValueHint::Other),
@@ -139,7 +142,8 @@ mod tests {
         for (name, values) in CHOICES {
             for value in *values {
                 let flag = format!("--{name}={value}");
-                let given = Given::from_arguments(std::slice::from_ref(&flag)).expect(&flag);
+                let flags = [flag.clone(), "--audit-log-path=a.log".to_owned()];
+                let given = Given::from_arguments(&flags).expect(&flag);
                 config::build(&given, &mut Vec::new()).expect(&flag);
             }
         }

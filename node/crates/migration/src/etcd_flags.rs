@@ -13,6 +13,11 @@ pub type Settings = BTreeMap<String, Option<String>>;
 
 /// The flags that no etcd has.
 pub const QUORATE_FLAGS: &[&str] = &[
+    "audit-log-max-bytes",
+    "audit-log-path",
+    "audit-on-failure",
+    "audit-reads",
+    "audit-writes",
     "auto-defrag",
     "auto-repair",
     "auto-withdraw",

@@ -41,6 +41,8 @@ pub(crate) struct CallInfo {
     /// The parent of the spans of its requests.
     pub span: Span,
     pub remote: Remote,
+    /// For the audit log, also where it does not identify the user; `None` while that is off.
+    pub certificate: Option<Arc<str>>,
 }
 
 /// The additional metadata of a call that changes the membership, or of the `Status` before one.

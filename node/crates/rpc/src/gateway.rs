@@ -92,6 +92,7 @@ pub(crate) async fn answer(
     let client = Client {
         remote: connection.remote,
         local: connection.local,
+        certificate: connection.certificate.clone(),
         activity: connection.activity.clone(),
         metadata: Metadata::of(
             &headers::metadata(&head.headers),

@@ -65,8 +65,12 @@ pub(crate) async fn answer(
     let result = {
         // Pinned, since every move copies some kilobytes.
         let answer = pin!(async {
-            let call =
-                metadata.call(connection.common_name.as_ref(), connection.remote, span.clone())?;
+            let call = metadata.call(
+                connection.common_name.as_ref(),
+                connection.certificate.as_ref(),
+                connection.remote,
+                span.clone(),
+            )?;
             if let Some(observer) = &observer {
                 observer.identify(context, &call);
             }

@@ -153,6 +153,7 @@ fn metrics(context: &Context) -> String {
     spans::write(&mut text);
     shared.http_metrics.write_profiles(&mut text);
     usage::write(context, &mut text);
+    audit::write_metrics(context.member.audit.as_deref(), &mut text);
     if context.config.extensive_metrics {
         shared.call_metrics.write_took(&mut text, &methods);
     }

@@ -1,4 +1,4 @@
-//! The steps of a call in any protocol: admit, permit, call the handler.
+//! The steps of a call in any protocol: admit, permit, audit, call the handler.
 //!
 //! A protocol takes part as a [`Front`], which only decodes and encodes. The steps are here, so that
 //! no protocol can omit a check or change their order. There is one function for each signature of a
@@ -6,14 +6,17 @@
 
 use std::sync::Arc;
 
+use audit::Outcome;
 use bytes::Bytes;
 use prost::Message;
 use server::member::access::Credentials;
 use server::reconfig_check::digest::Digest;
 
 use crate::admission;
+use crate::audited::{self, AuditedCall};
 use crate::config::Config;
 use crate::context::{CallInfo, ChangeOptions, Context};
+use crate::handled::Handled;
 use crate::intake::Intake;
 use crate::memory::{Held, Memory};
 use crate::rules::Rules;
@@ -72,19 +75,40 @@ pub(crate) async fn unary<F, Q, R, H>(
 where
     F: Front,
     Q: Message + Default,
-    R: Message + 'static,
-    H: Future<Output = Result<R, Status>>,
+    R: Handled,
+    H: Future<Output = Result<R, Status>> + Send + 'static,
 {
-    let request = front.request(rules, &context.config, &context.shared.intake).await?;
+    let request = front
+        .request(rules, &context.config, &context.shared.intake)
+        .await
+        .inspect_err(|status| audited::unread(context, &call, rules.name, status.code))?;
+    let mut audited = AuditedCall::begin(context, &call, rules.name, || (rules.audit)(&request));
     if rules.waits_for_election {
         admission::wait_for_election(context, &call).await;
     }
-    admit_and_permit(context, &call, rules, &request).await?;
+    before_handler(context, &call, rules, &request, &mut audited).await?;
     let is_write = (rules.is_write)(&request);
     let span = call.span.child(|| (rules.span)(&request));
-    let message = handler(context.clone(), call.credentials, request).await?;
+    let (message, digest) = match audited.take_if(|audited| audited.needs_result()) {
+        Some(audited) => {
+            let finished =
+                audited.finish(context, handler(context.clone(), call.credentials, request));
+            finished.await?.into_message()
+        }
+        None => {
+            let result = handler(context.clone(), call.credentials, request).await;
+            if let Some(audited) = &mut audited {
+                audited.end(result.as_ref().map(R::outcome));
+            }
+            result?.into_message()
+        }
+    };
     drop(span);
-    Ok(F::unary_response(message, is_write, &context.shared.memory).await)
+    let mut response = F::unary_response(message, is_write, &context.shared.memory).await;
+    if let Some(digest) = digest {
+        F::add_digest(&mut response, digest);
+    }
+    Ok(response)
 }
 
 /// [`unary`] for a membership change, whose handler also takes [`ChangeOptions`].
@@ -98,40 +122,12 @@ pub(crate) async fn unary_with_options<F, Q, R, H>(
 where
     F: Front,
     Q: Message + Default,
-    R: Message + 'static,
-    H: Future<Output = Result<R, Status>>,
+    R: Handled,
+    H: Future<Output = Result<R, Status>> + Send + 'static,
 {
     let options = front.change_options()?;
     let handler = |context, credentials, request| handler(context, credentials, request, options);
     unary(context, call, front, rules, handler).await
-}
-
-/// [`unary`] for a handler that also returns the digest of the membership.
-pub(crate) async fn unary_with_digest<F, Q, R, H>(
-    context: &Arc<Context>,
-    call: CallInfo,
-    front: F,
-    rules: &Rules<Q>,
-    handler: impl FnOnce(Arc<Context>, Credentials, Q) -> H,
-) -> Result<F::Response, Status>
-where
-    F: Front,
-    Q: Message + Default,
-    R: Message + 'static,
-    H: Future<Output = Result<(R, Digest), Status>>,
-{
-    let mut digest = None;
-    let returned = &mut digest;
-    let handler = |context, credentials, request| async move {
-        let (message, digest) = handler(context, credentials, request).await?;
-        *returned = Some(digest);
-        Ok(message)
-    };
-    let mut response = unary(context, call, front, rules, handler).await?;
-    if let Some(digest) = digest {
-        F::add_digest(&mut response, digest);
-    }
-    Ok(response)
 }
 
 /// A call with one request and a stream of responses.
@@ -148,11 +144,18 @@ where
     R: Message,
     H: Future<Output = Result<Responses, Status>>,
 {
-    let request = front.request(rules, &context.config, &context.shared.intake).await?;
-    admit_and_permit(context, &call, rules, &request).await?;
+    let request = front
+        .request(rules, &context.config, &context.shared.intake)
+        .await
+        .inspect_err(|status| audited::unread(context, &call, rules.name, status.code))?;
+    let mut audited = AuditedCall::begin(context, &call, rules.name, || (rules.audit)(&request));
+    before_handler(context, &call, rules, &request, &mut audited).await?;
     let _span = call.span.child(|| (rules.span)(&request));
-    let responses = handler(context.clone(), call.credentials, request, F::encode).await?;
-    Ok(F::stream_response(responses))
+    let responses = handler(context.clone(), call.credentials, request, F::encode).await;
+    if let Some(audited) = &mut audited {
+        audited.end(responses.as_ref().map(|_| Outcome::default()));
+    }
+    Ok(F::stream_response(responses?))
 }
 
 /// [`server_stream`] for a stream that lasts, and whose handler therefore applies `hasleader` itself.
@@ -173,8 +176,9 @@ where
     let require_leader = call.require_leader;
     let remote = call.remote;
     let span = call.span.clone();
+    let certificate = call.certificate.clone();
     let handler = |context, credentials, request, encode| {
-        let call = CallInfo { require_leader, credentials, span, remote };
+        let call = CallInfo { require_leader, credentials, span, remote, certificate };
         handler(context, call, request, encode)
     };
     server_stream(context, call, front, rules, handler).await
@@ -195,10 +199,30 @@ where
     H: Future<Output = Result<Responses, Status>>,
 {
     admission::wait_for_election(context, &call).await;
-    admit_and_permit(context, &call, rules, &()).await?;
+    let mut audited = AuditedCall::begin(context, &call, rules.name, || (rules.audit)(&()));
+    before_handler(context, &call, rules, &(), &mut audited).await?;
     let requests = front.requests(&context.shared.intake);
     let responses = handler(context.clone(), call, requests, F::encode).await?;
     Ok(F::stream_response(responses))
+}
+
+/// The checks, and then the line in the audit log that the handler must not run without.
+async fn before_handler<Q>(
+    context: &Context,
+    call: &CallInfo,
+    rules: &Rules<Q>,
+    request: &Q,
+    audited: &mut Option<Box<AuditedCall>>,
+) -> Result<(), Status> {
+    let permitted = admit_and_permit(context, call, rules, request).await;
+    let Some(audited) = audited else {
+        return Ok(permitted?);
+    };
+    let started = match permitted {
+        Ok(()) => audited.start().await,
+        Err(error) => Err(error.into()),
+    };
+    started.inspect_err(|status| audited.end(Err(status)))
 }
 
 async fn admit_and_permit<Q>(

@@ -22,11 +22,12 @@
 //! - `shared`: the list of all parts above that a member has once.
 //! - `context`, `stream`: what a handler works with: the member, the metadata of its call, and
 //!   streams of messages.
+//! - `handled`, `audited`: the result of a handler, and the lines of a call in the audit log.
 //! - `withdrawal`, `rules`, `admission`: how a sick member sends its clients away, what a method can
 //!   require, and the checks before a handler runs.
 //! - `handlers`: the services KV, Watch, Lease, Cluster, Maintenance, Auth, Lock, Election,
 //!   Health and Usage.
-//! - `invoke`: the steps of a call in any protocol: admit, permit, call.
+//! - `invoke`: the steps of a call in any protocol: admit, permit, audit, call.
 //! - `methods`: the table of all methods, with their rules and handlers.
 //! - `metadata`, `call_observer`: the metadata of a call from its headers, and its way into the
 //!   metrics, the trace, the log and the usage.
@@ -49,6 +50,7 @@
 
 mod admission;
 mod arrival;
+mod audited;
 mod backlog;
 mod body;
 mod call_metrics;
@@ -66,6 +68,7 @@ mod footprint;
 mod fuzz;
 mod gateway;
 mod grpc;
+mod handled;
 mod handlers;
 mod http;
 mod http_metrics;

@@ -83,10 +83,12 @@ impl Metadata {
         self.rare.as_deref().unwrap_or_else(|| &NONE)
     }
 
-    /// The metadata that every call can have. `common_name` is that of the client's certificate.
+    /// The metadata that every call can have. `common_name` is that of the client's certificate,
+    /// if it may identify the user; `certificate` is [`CallInfo::certificate`].
     pub(crate) fn call(
         &self,
         common_name: Option<&Arc<str>>,
+        certificate: Option<&Arc<str>>,
         remote: Remote,
         span: Span,
     ) -> Result<CallInfo, Status> {
@@ -99,6 +101,7 @@ impl Metadata {
             credentials: Credentials::new(self.token.clone(), common_name),
             span,
             remote,
+            certificate: certificate.cloned(),
         })
     }
 

@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! "Name" [mark] at "/v3/path" | "/v3/other": function of `invoke` (request) => handler,
+//!     audit: |request| subject,
 //!     needs: |request| permission, other fields of `Rules` that differ from their default;
 //! ```
 //!
@@ -19,8 +20,10 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::health::{HealthCheckRequest, HealthListRequest};
 use api::{v3electionpb, v3lockpb};
+use audit::subjects::{self, always, only_denials};
 
 use crate::admission;
+use crate::audited;
 use crate::context::{CallInfo, Context};
 use crate::handlers::{auth, cluster, election, kv, lease, lock, maintenance, usage, watch};
 use crate::invoke::{self, Front};
@@ -64,7 +67,7 @@ macro_rules! methods {
         $($service:literal {$(
             $name:literal $([$mark:ident])? $(at $($path:literal)|+)?:
             $invoke:ident($request:ty) => $handler:path,
-                needs: $needs:expr $(, $rule:ident: $value:expr)*;
+                audit: $audit:expr, needs: $needs:expr $(, $rule:ident: $value:expr)*;
         )*})*
     ) => {
         async fn $function<F: Front>(
@@ -76,7 +79,8 @@ macro_rules! methods {
         ) -> Result<F::Response, Status> {
             match ($service_name, $method_name) {
                 $($(($service, $name) => {
-                    static RULES: Rules<$request> = Rules { $($rule: $value,)* ..Rules::new($needs) };
+                    static RULES: Rules<$request> =
+                        Rules { $($rule: $value,)* ..Rules::new($name, $needs, $audit) };
                     invoke::$invoke($context, $call, $front, &RULES, $handler).await
                 })*)*
                 _ => $other,
@@ -93,12 +97,15 @@ methods! {
     frequent {
         "etcdserverpb.KV" {
             "Range" at "/v3/kv/range": unary(pb::RangeRequest) => kv::range,
+                audit: subjects::range,
                 needs: |_| CheckedByHandler, served_by_learner: |range| range.serializable,
                 span: spans::range,
                 while_withdrawn: |range| if range.serializable { Served } else { Explained };
             "Put" at "/v3/kv/put": unary(pb::PutRequest) => kv::put,
+                audit: subjects::put,
                 needs: |_| CheckedByHandler, is_write: |_| true, span: spans::put;
             "Txn" at "/v3/kv/txn": unary(pb::TxnRequest) => kv::txn,
+                audit: subjects::txn,
                 needs: |_| CheckedByHandler, is_write: |txn| !apply::is_read_only(txn),
                 check_encoded: kv::check_encoded_txn, explain_undecodable: kv::explain_invalid_txn,
                 span: spans::txn,
@@ -108,32 +115,42 @@ methods! {
                 };
             "DeleteRange" at "/v3/kv/deleterange":
                 unary(pb::DeleteRangeRequest) => kv::delete_range,
+                audit: subjects::delete_range,
                 needs: |_| CheckedByHandler, is_write: |_| true, span: spans::delete_range;
             "Compact" at "/v3/kv/compaction": unary(pb::CompactionRequest) => kv::compact,
+                audit: subjects::compaction,
                 needs: |_| Root(Current), span: spans::compact;
             "RangeStream": server_stream(pb::RangeRequest) => kv::range_stream,
+                audit: subjects::range,
                 needs: |_| CheckedByHandler, span: spans::range_stream,
                 while_withdrawn: |range| if range.serializable { Served } else { Explained };
         }
+        // Here and in `LeaseKeepAlive`, the handler audits each request on the stream.
         "etcdserverpb.Watch" {
             "Watch" at "/v3/watch": bidi_stream(()) => watch::watch,
+                audit: |_| only_denials(),
                 needs: |_| CheckedByHandler,
                 while_withdrawn: |_| Explained;
         }
         "etcdserverpb.Lease" {
             "LeaseKeepAlive" at "/v3/lease/keepalive": bidi_stream(()) => lease::keep_alive,
+                audit: |_| only_denials(),
                 needs: |_| CheckedByHandler,
                 while_withdrawn: |_| Served;
             "LeaseGrant" at "/v3/lease/grant": unary(pb::LeaseGrantRequest) => lease::grant,
+                audit: |grant| subjects::lease(grant.id).with("ttl", grant.ttl.to_string()),
                 needs: |_| User(CaughtUp), span: spans::lease_grant;
             "LeaseRevoke" at "/v3/lease/revoke" | "/v3/kv/lease/revoke":
                 unary(pb::LeaseRevokeRequest) => lease::revoke,
+                audit: |revoke| subjects::lease(revoke.id),
                 needs: |_| User(CaughtUp), span: spans::lease_revoke;
             "LeaseTimeToLive" at "/v3/lease/timetolive" | "/v3/kv/lease/timetolive":
                 unary(pb::LeaseTimeToLiveRequest) => lease::time_to_live,
+                audit: subjects::time_to_live,
                 needs: |_| User(Current);
             "LeaseLeases" at "/v3/lease/leases" | "/v3/kv/lease/leases":
                 unary(pb::LeaseLeasesRequest) => lease::leases,
+                audit: |_| only_denials(),
                 needs: |_| User(Own),
                 while_withdrawn: |_| Served;
         }
@@ -141,54 +158,67 @@ methods! {
     rare {
         "v3lockpb.Lock" {
             "Lock" at "/v3/lock/lock": unary(v3lockpb::LockRequest) => lock::lock,
+                audit: |lock| subjects::lock(&lock.name, lock.lease),
                 needs: |_| CheckedByHandler, is_write: |_| true;
             "Unlock" at "/v3/lock/unlock": unary(v3lockpb::UnlockRequest) => lock::unlock,
+                audit: |unlock| subjects::deletion(std::slice::from_ref(&unlock.key)),
                 needs: |_| CheckedByHandler;
         }
         "v3electionpb.Election" {
             "Campaign" at "/v3/election/campaign":
                 unary(v3electionpb::CampaignRequest) => election::campaign,
+                audit: |campaign| subjects::lock(&campaign.name, campaign.lease),
                 needs: |_| CheckedByHandler, is_write: |_| true;
             "Proclaim" at "/v3/election/proclaim":
                 unary(v3electionpb::ProclaimRequest) => election::proclaim,
+                audit: |proclaim| subjects::proclaim(proclaim.leader.as_ref()),
                 needs: |_| CheckedByHandler;
             "Leader" at "/v3/election/leader":
                 unary(v3electionpb::LeaderRequest) => election::leader,
+                audit: |leader| subjects::election(&leader.name),
                 needs: |_| CheckedByHandler;
             "Observe" at "/v3/election/observe":
                 lasting_server_stream(v3electionpb::LeaderRequest) => election::observe,
+                audit: |observe| subjects::election(&observe.name),
                 needs: |_| CheckedByHandler,
                 while_withdrawn: |_| Explained;
             "Resign" at "/v3/election/resign":
                 unary(v3electionpb::ResignRequest) => election::resign,
+                audit: |resign| subjects::resign(resign.leader.as_ref()),
                 needs: |_| CheckedByHandler;
         }
         "etcdserverpb.Cluster" {
             "MemberAdd" at "/v3/cluster/member/add":
                 unary_with_options(pb::MemberAddRequest) => cluster::add,
+                audit: |add| subjects::member(0, &add.peer_urls),
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
                 check_encoded: cluster::check_encoded_urls,
                 while_withdrawn: |_| NotExecutedByFollower;
             "MemberRemove" at "/v3/cluster/member/remove":
                 unary_with_options(pb::MemberRemoveRequest) => cluster::remove,
+                audit: |remove| subjects::member(remove.id, &[]),
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
                 while_withdrawn: |_| NotExecutedByFollower;
             "MemberUpdate" at "/v3/cluster/member/update":
                 unary_with_options(pb::MemberUpdateRequest) => cluster::update,
+                audit: |update| subjects::member(update.id, &update.peer_urls),
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
                 check_encoded: cluster::check_encoded_urls,
                 while_withdrawn: |_| NotExecutedByFollower;
             "MemberList" [diagnosis] at "/v3/cluster/member/list":
-                unary_with_digest(pb::MemberListRequest) => cluster::list,
+                unary(pb::MemberListRequest) => cluster::list,
+                audit: |_| only_denials(),
                 needs: |list| User(if list.linearizable { Current } else { Own }),
                 while_withdrawn: |list| if list.linearizable { Explained } else { Served };
             "MemberPromote" at "/v3/cluster/member/promote":
                 unary_with_options(pb::MemberPromoteRequest) => cluster::promote,
+                audit: |promote| subjects::member(promote.id, &[]),
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
                 while_withdrawn: |_| NotExecutedByFollower;
         }
         "etcdserverpb.Maintenance" {
             "Alarm" at "/v3/maintenance/alarm": unary(pb::AlarmRequest) => maintenance::alarm,
+                audit: subjects::alarm,
                 needs: |alarm| match alarm.action() {
                     AlarmAction::Get => User(Current),
                     _ => Root(Current),
@@ -196,100 +226,129 @@ methods! {
                 is_write: |alarm| alarm.action() != AlarmAction::Get;
             "Status" [diagnosis] at "/v3/maintenance/status":
                 unary_with_options(pb::StatusRequest) => maintenance::status,
+                audit: |_| only_denials(),
                 needs: |_| User(Own), served_by_learner: |_| true,
                 while_withdrawn: |_| Served;
             "Defragment" at "/v3/maintenance/defragment":
                 unary(pb::DefragmentRequest) => maintenance::defragment,
+                audit: |_| always().essential(),
                 needs: |_| Root(Own),
                 while_withdrawn: |_| Served;
             "Hash" at "/v3/maintenance/hash": unary(pb::HashRequest) => maintenance::hash,
+                audit: |_| only_denials(),
                 needs: |_| Root(Own),
                 while_withdrawn: |_| Served;
             "HashKV" at "/v3/maintenance/hashkv": unary(pb::HashKvRequest) => maintenance::hash_kv,
+                audit: |_| only_denials(),
                 needs: |_| Root(Own), served_by_learner: |_| true,
                 while_withdrawn: |_| Served;
             "Snapshot" at "/v3/maintenance/snapshot":
                 server_stream(pb::SnapshotRequest) => maintenance::snapshot,
+                audit: |_| subjects::snapshot(),
                 needs: |_| maintenance::SNAPSHOT_NEEDS, served_by_learner: |_| true,
                 while_withdrawn: |_| Served;
             // Only the leader transfers its leadership, and one that was replaced has none to transfer.
             "MoveLeader" at "/v3/maintenance/transfer-leadership":
                 unary(pb::MoveLeaderRequest) => maintenance::move_leader,
+                audit: |transfer| subjects::member(transfer.target_id, &[]).essential(),
                 needs: |_| Root(Own),
                 while_withdrawn: |_| Served;
             "Downgrade" at "/v3/maintenance/downgrade":
                 unary(pb::DowngradeRequest) => maintenance::downgrade,
+                audit: subjects::downgrade,
                 needs: |_| Root(Current);
         }
         "etcdserverpb.Auth" {
             "AuthStatus" at "/v3/auth/status": unary(pb::AuthStatusRequest) => auth::status,
+                audit: |_| only_denials(),
                 needs: |_| Nothing, served_by_learner: |_| true;
             "Authenticate" at "/v3/auth/authenticate":
                 unary(pb::AuthenticateRequest) => auth::authenticate,
+                audit: |login| subjects::user(&login.name).essential(),
                 needs: |_| Nothing, waits_for_election: true;
             "AuthEnable" at "/v3/auth/enable":
                 unary(pb::AuthEnableRequest) => auth::enable,
+                audit: |_| always(),
                 needs: |_| CheckedByHandler;
             "AuthDisable" at "/v3/auth/disable":
                 unary(pb::AuthDisableRequest) => auth::disable,
+                audit: |_| always(),
                 needs: |_| CheckedByHandler;
             "UserAdd" at "/v3/auth/user/add":
                 unary(pb::AuthUserAddRequest) => auth::user_add,
+                audit: |add| subjects::user(&add.name),
                 needs: |_| CheckedByHandler;
             "UserGet" at "/v3/auth/user/get":
                 unary(pb::AuthUserGetRequest) => auth::user_get,
+                audit: |_| only_denials(),
                 needs: |_| CheckedByHandler;
             "UserList" at "/v3/auth/user/list":
                 unary(pb::AuthUserListRequest) => auth::user_list,
+                audit: |_| only_denials(),
                 needs: |_| CheckedByHandler;
             "UserDelete" at "/v3/auth/user/delete":
                 unary(pb::AuthUserDeleteRequest) => auth::user_delete,
+                audit: |delete| subjects::user(&delete.name),
                 needs: |_| CheckedByHandler;
             "UserChangePassword" at "/v3/auth/user/changepw":
                 unary(pb::AuthUserChangePasswordRequest) => auth::user_change_password,
+                audit: |change| subjects::user(&change.name),
                 needs: |_| CheckedByHandler;
             "UserGrantRole" at "/v3/auth/user/grant":
                 unary(pb::AuthUserGrantRoleRequest) => auth::user_grant_role,
+                audit: |grant| subjects::user(&grant.user).with("role", &grant.role),
                 needs: |_| CheckedByHandler;
             "UserRevokeRole" at "/v3/auth/user/revoke":
                 unary(pb::AuthUserRevokeRoleRequest) => auth::user_revoke_role,
+                audit: |revoke| subjects::user(&revoke.name).with("role", &revoke.role),
                 needs: |_| CheckedByHandler;
             "RoleAdd" at "/v3/auth/role/add":
                 unary(pb::AuthRoleAddRequest) => auth::role_add,
+                audit: |add| subjects::role(&add.name),
                 needs: |_| CheckedByHandler;
             "RoleGet" at "/v3/auth/role/get":
                 unary(pb::AuthRoleGetRequest) => auth::role_get,
+                audit: |_| only_denials(),
                 needs: |_| CheckedByHandler;
             "RoleList" at "/v3/auth/role/list":
                 unary(pb::AuthRoleListRequest) => auth::role_list,
+                audit: |_| only_denials(),
                 needs: |_| CheckedByHandler;
             "RoleDelete" at "/v3/auth/role/delete":
                 unary(pb::AuthRoleDeleteRequest) => auth::role_delete,
+                audit: |delete| subjects::role(&delete.role),
                 needs: |_| CheckedByHandler;
             "RoleGrantPermission" at "/v3/auth/role/grant":
                 unary(pb::AuthRoleGrantPermissionRequest) => auth::role_grant_permission,
+                audit: subjects::grant,
                 needs: |_| CheckedByHandler;
             "RoleRevokePermission" at "/v3/auth/role/revoke":
                 unary(pb::AuthRoleRevokePermissionRequest) => auth::role_revoke_permission,
+                audit: |revoke| subjects::permission(&revoke.role, &revoke.key, &revoke.range_end),
                 needs: |_| CheckedByHandler;
         }
         "quorate.Usage" {
             "Usage": unary(::usage::Request) => usage::report,
+                audit: |_| subjects::any_keys().essential(),
                 needs: |_| Root(Own), served_by_learner: |_| true,
                 while_withdrawn: |_| Served;
         }
         "quorate.Health" {
             "Report" [diagnosis]: unary(health::Request) => maintenance::health_report,
+                audit: |_| only_denials(),
                 needs: |_| User(Own), served_by_learner: |_| true, while_withdrawn: |_| Served;
         }
         "grpc.health.v1.Health" {
             "Check": unary(HealthCheckRequest) => maintenance::health_check,
+                audit: |_| only_denials(),
                 needs: |_| Nothing,
                 while_withdrawn: |_| Served;
             "List": unary(HealthListRequest) => maintenance::health_list,
+                audit: |_| only_denials(),
                 needs: |_| Nothing,
                 while_withdrawn: |_| Served;
             "Watch": server_stream(HealthCheckRequest) => maintenance::health_watch,
+                audit: |_| only_denials(),
                 needs: |_| Nothing, always_admitted: true;
         }
     }
@@ -345,9 +404,16 @@ pub(crate) async fn dispatch<F: Front>(
     front: F,
 ) -> Result<F::Response, Status> {
     if !context.member.lifecycle.is_published() {
-        let is_diagnosis = row(service, name).is_some_and(|row| row.is_diagnosis);
+        let row = row(service, name);
+        let is_diagnosis = row.is_some_and(|row| row.is_diagnosis);
         // Boxed, so that the tasks of all later calls stay small.
-        Box::pin(admission::wait_for_start(context, &call, is_diagnosis)).await?;
+        Box::pin(admission::wait_for_start(context, &call, is_diagnosis)).await.inspect_err(
+            |error| {
+                if let Some(row) = row {
+                    audited::unread(context, &call, row.method.name, error.code());
+                }
+            },
+        )?;
     }
     dispatch_frequent(context, call, service, name, front).await
 }

@@ -1,6 +1,7 @@
 //! The terms in which the table of methods states the rules of a method: which permission a request
 //! needs, against which state that is checked, and whether a learner serves it.
 
+use audit::Subject;
 use bytes::Bytes;
 
 use crate::config::Config;
@@ -11,8 +12,12 @@ use crate::withdrawal::WhileWithdrawn;
 
 /// The rules of a method whose request is a `Q`.
 pub(crate) struct Rules<Q> {
+    /// The name of the method.
+    pub name: &'static str,
     /// The permission that a request needs. It has no default, so that no method is open by mistake.
     pub needs: fn(&Q) -> Needs,
+    /// What the audit log has of a request. It has no default, so that no method is left out by mistake.
+    pub audit: fn(&Q) -> Subject,
     /// Whether a learner answers a request (etcd `isRPCSupportedForLearner`). Default: no.
     pub served_by_learner: fn(&Q) -> bool,
     /// Whether the call runs on every member, also with `hasleader` and no leader. Default: no.
@@ -35,9 +40,15 @@ pub(crate) struct Rules<Q> {
 
 impl<Q> Rules<Q> {
     /// The defaults.
-    pub(crate) const fn new(needs: fn(&Q) -> Needs) -> Self {
+    pub(crate) const fn new(
+        name: &'static str,
+        needs: fn(&Q) -> Needs,
+        audit: fn(&Q) -> Subject,
+    ) -> Self {
         Self {
+            name,
             needs,
+            audit,
             served_by_learner: |_| false,
             always_admitted: false,
             while_withdrawn: |_| WhileWithdrawn::NotExecuted,

@@ -123,7 +123,10 @@ pub async fn serve(
             let Some((opened, is_http2, unread)) = opened else {
                 return;
             };
+            let audit = context.member.audit.as_ref();
+            let certificate = audit.and_then(|_| opened.stream.peer_certificate());
             let client = Connection {
+                certificate: certificate.map(|certificate| certificate.common_name().into()),
                 remote: peer,
                 local,
                 is_tls: matches!(opened.stream, tls::Stream::Tls(_)),

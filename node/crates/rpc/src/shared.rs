@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 
 use crate::call_metrics::CallMetrics;
 use crate::client_usage::ClientUsage;
@@ -17,6 +17,10 @@ use crate::limits::LimitCounts;
 use crate::locks::Locks;
 use crate::memory::Memory;
 use crate::scans::Scans;
+
+/// Changes that run on for the audit log after their clients have cancelled them. The lines of further
+/// ones have the effect `unknown`.
+const CANCELLED_CHANGES_MAX: usize = 10_000;
 
 /// The parts of the client port that a member has once. Each of its contexts must get the same value.
 pub struct Shared {
@@ -34,6 +38,7 @@ pub struct Shared {
     pub(crate) granting: Arc<Mutex<()>>,
     /// Held while the watchers of a large stream are removed.
     pub(crate) removing_watchers: Mutex<()>,
+    pub(crate) cancelled_changes: Arc<Semaphore>,
 }
 
 impl Shared {
@@ -57,6 +62,7 @@ impl Shared {
             locks: Locks::default(),
             granting: Arc::default(),
             removing_watchers: Mutex::default(),
+            cancelled_changes: Arc::new(Semaphore::new(CANCELLED_CHANGES_MAX)),
         }
     }
 }

@@ -109,6 +109,7 @@ pub struct Surroundings {
     /// itself.
     pub serving_runtimes: u8,
     pub peers_runtime: tokio::runtime::Handle,
+    pub audit: Option<Arc<audit::Log>>,
 }
 
 /// Starts all threads and background tasks, and serves the peer port on `peer_listeners`.
@@ -239,6 +240,7 @@ struct Shared {
     stats: Arc<Stats>,
     wal_metrics: Arc<WalMetrics>,
     log_hold: Arc<LogHold>,
+    audit: Option<Arc<audit::Log>>,
 }
 
 impl Shared {
@@ -286,6 +288,7 @@ impl Shared {
             health: Arc::default(),
             stats: Arc::default(),
             wal_metrics,
+            audit: surroundings.audit.clone(),
         })
     }
 }
@@ -442,6 +445,7 @@ fn start_applier(
         election_timeout: raft.election_timeout(),
         invalid_changes: LogWindow::default(),
         failed_requests: LogWindow::default(),
+        audit: shared.audit.clone(),
     };
     let inbox = shared.applier_inbox.clone();
     let run = |timer| applier_loop.run(inbox, timer);
@@ -560,6 +564,7 @@ fn create_member(
         clock: shared.clock.clone(),
         committer: shared.committer.clone(),
         stats: shared.stats.clone(),
+        audit: shared.audit.clone(),
         wal_metrics: shared.wal_metrics.clone(),
         disks: Arc::new(Disks {
             wal: shared.wal_inbox.clone(),

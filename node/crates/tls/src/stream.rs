@@ -29,6 +29,11 @@ impl PeerCertificate {
         self.0.is_valid_for(host)
     }
 
+    /// Empty if it has none.
+    pub fn common_name(&self) -> &str {
+        self.0.common_name()
+    }
+
     /// When it expires, in seconds since 1970. `None` for a certificate like those of `--auto-tls`,
     /// which nobody verifies, and which etcd uses beyond that date.
     pub fn expiry(&self) -> Option<i64> {

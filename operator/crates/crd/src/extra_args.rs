@@ -38,6 +38,7 @@ const RESERVED: &[&str] = &[
 /// Flags that have a field in `options`.
 const TYPED: &[&str] = &[
     "advertise-client-urls",
+    "audit-[a-z-]+",
     "auto-compaction-(mode|retention)",
     "auto-defrag",
     "election-timeout",

@@ -30,6 +30,7 @@
     reason = "the derive macro KubeSchema repeats each public type inside a function"
 )]
 
+mod audit;
 mod auth;
 mod backup;
 mod cluster;
@@ -51,6 +52,7 @@ mod template;
 mod tls;
 mod values;
 
+pub use audit::{Audit, AuditFailure};
 pub use auth::{
     Access, Auth, AuthRole, AuthStatus, AuthUser, CLIENT_ROLE, Jwt, OPERATOR_USER, Permission,
 };

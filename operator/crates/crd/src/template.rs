@@ -267,6 +267,10 @@ pub struct Options {
     #[schemars(extend("enum" = ["json", "console"]))]
     pub log_format: Option<String>,
 
+    /// An audit log on the volume of each member, which `kubectl quorate audit` searches. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audit: Option<crate::Audit>,
+
     /// Addresses that the member list shows to clients, as HOST:PORT, for clients outside the Kubernetes cluster that discover members from it. {member} as the first label of HOST stands for the member's name. With TLS, the hosts are added to the certificate. Default: the DNS name of each Pod.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(

@@ -30,6 +30,7 @@
 //! created.
 #![forbid(unsafe_code)]
 
+mod audit;
 pub mod backup;
 mod budget;
 mod host;

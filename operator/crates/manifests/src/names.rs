@@ -16,6 +16,8 @@ pub const CONTAINER: &str = "quorate";
 pub(crate) const VOLUME_PATH: &str = "/var/lib/quorate";
 /// The data directory is below the mount, as a file system may have a `lost+found` there.
 pub(crate) const DATA_DIR: &str = "/var/lib/quorate/data";
+/// The audit log. It is not in the data directory, which a repair or a recovery replaces.
+pub const AUDIT_LOG_PATH: &str = "/var/lib/quorate/audit/audit.log";
 /// Mount path of the Secret with a member's certificate.
 pub const TLS_PATH: &str = "/etc/quorate/tls";
 

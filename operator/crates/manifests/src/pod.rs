@@ -451,6 +451,7 @@ fn arguments(
     arguments.extend(member.spec.template.jwt.as_ref().map(auth_token));
     let held = member.spec.template.held_version.iter();
     arguments.extend(held.map(|version| format!("--hold-cluster-version={version}")));
+    arguments.extend(member.spec.template.options.audit.iter().flat_map(crate::audit::arguments));
     arguments.extend(options(&member.spec.template.options));
     arguments
 }

@@ -27,6 +27,8 @@ pub(crate) enum Command {
     Explain(Explain),
     /// Print the address of a read-only web page about the cluster, and serve it until Ctrl-C
     Console(crate::console::Flags),
+    /// Search the audit logs of all members, such as for who deleted a key
+    Audit(crate::audit::Flags),
     /// Promote a learner if the leader's check allows it; the operator does this automatically
     Promote(Promote),
     /// Recover from a permanent loss of the quorum with the data of one surviving member

@@ -87,9 +87,11 @@ fn complete(current: &str, before: &[String]) -> (Vec<String>, u8) {
     }
     let found = match (command.get_name(), words) {
         ("completion", []) => ["bash", "zsh", "fish"].map(str::to_owned).to_vec(),
-        ("status" | "explain" | "console" | "promote" | "recover" | "backup" | "claims", []) => {
-            clusters(&kubectl)
-        }
+        (
+            "status" | "explain" | "console" | "audit" | "promote" | "recover" | "backup"
+            | "claims",
+            [],
+        ) => clusters(&kubectl),
         ("promote", [cluster]) => members(&kubectl, cluster, |role| role == Role::Learner),
         _ => Vec::new(),
     };

@@ -4,6 +4,7 @@
 //! kubectl quorate status  ──▶ kubectl get           QuorateCluster, QuorateMember, Pod
 //!                 explain ──▶ kubectl exec          quorate explain, in a member's Pod
 //!                 console ──▶ kubectl exec          quorate console, and kubectl port-forward to it
+//!                 audit   ──▶ kubectl exec          quorate audit, in the Pod of each member
 //!                 promote ──▶ kubectl port-forward  MemberPromote; the leader checks it
 //!                 recover ──▶ kubectl annotate      quorate.dev/recover-from; the operator executes it
 //!                 backup  ──▶ kubectl create        QuorateBackup
@@ -21,6 +22,7 @@
 //! The output is a function of the objects and the time, so that tests can cover every situation.
 #![forbid(unsafe_code)]
 
+mod audit;
 mod backup;
 mod claims;
 mod commands;
@@ -80,6 +82,7 @@ fn run(arguments: &[String]) -> Result<()> {
         Some(Command::Status(flags)) => status::command(&flags),
         Some(Command::Explain(flags)) => query::explain(&flags),
         Some(Command::Console(flags)) => console::command(&flags),
+        Some(Command::Audit(flags)) => audit::command(&flags),
         Some(Command::Promote(flags)) => promote::command(&flags),
         Some(Command::Recover(flags)) => recover::command(&flags),
         Some(Command::Backup(flags)) => backup::command(&flags),

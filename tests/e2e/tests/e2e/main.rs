@@ -2,6 +2,7 @@
 
 mod api;
 mod applications;
+mod audit;
 mod auth;
 mod clock;
 mod cluster;

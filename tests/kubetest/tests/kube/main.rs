@@ -14,6 +14,7 @@
 //! `make test-all` runs a small load. `make more` sets `QUORATE_KUBE=whole`, which runs the full load
 //! on Quorate and on etcd 3.7.3 and prints the measurements of both.
 
+mod audit;
 mod control;
 mod figures;
 mod klog;
@@ -54,6 +55,13 @@ fn an_api_server_runs_on_the_static_pods_of_kubeadm() {
 fn the_usage_of_an_api_servers_store_agrees_with_a_scan() {
     if has_tools("the_usage_of_an_api_servers_store_agrees_with_a_scan") {
         usage::run();
+    }
+}
+
+#[test]
+fn the_audit_log_under_an_api_server_agrees_with_a_watch() {
+    if has_tools("the_audit_log_under_an_api_server_agrees_with_a_watch") {
+        audit::run();
     }
 }
 

@@ -27,6 +27,7 @@ mod control;
 mod member_proxy;
 
 mod api_proxy;
+mod audit;
 mod auth;
 mod cluster;
 mod crash;

@@ -24,8 +24,15 @@ const KUBECTL: &str = r#"#!/bin/sh
 for word in "$@"; do
     if [ "$word" = exec ]; then
         echo "$*" >> LOG
+        while [ "$1" != exec ]; do shift; done
+        volume=LOG-volume-$2
         while [ "$1" != -- ]; do shift; done
         shift
+        for argument; do
+            shift
+            case $argument in /var/lib/quorate/*) argument=$volume${argument#/var/lib/quorate};; esac
+            set -- "$@" "$argument"
+        done
         exec "$@"
     fi
     if [ "$word" = port-forward ] && grep -qs "quorate console" LOG; then
@@ -102,6 +109,11 @@ impl User {
     }
 
     /// The commands that were run in Pods.
+    /// The path that a command in this Pod gets in place of that of its volume.
+    pub(crate) fn volume_of(&self, pod: &str) -> PathBuf {
+        self.dir.join(format!("log-volume-{pod}"))
+    }
+
     fn log(&self) -> String {
         fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }

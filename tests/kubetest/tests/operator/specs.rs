@@ -32,6 +32,10 @@ fn allowed_values(path: &str) -> Option<Vec<Value>> {
         "options.maxRequestBytes" => json!(["10Mi", 1_000_000]),
         "options.watchProgressNotifyInterval" => json!(["5s"]),
         "options.advertisedClientAddresses" => json!([[], ["{member}.store.example:2379"]]),
+        "options.audit" => json!([
+            {"maxSize": "1Mi"},
+            {"maxSize": "8Mi", "writes": [], "reads": ["", "a,b"], "onFailure": "Refuse"},
+        ]),
         "options.extraArgs" => {
             json!([[], ["--max-wals=3", "--feature-gates=LeaseCheckpoint=true"]])
         }

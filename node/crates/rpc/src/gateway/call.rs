@@ -9,6 +9,7 @@ use api::Code;
 use bytes::Bytes;
 use prost::Message;
 use server::reconfig_check::digest::Digest;
+use telemetry::trace::Span;
 use tls::Remote;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -30,12 +31,14 @@ use crate::rules::Rules;
 use crate::status::Status;
 use crate::stream::{Outgoing, Responses};
 use crate::unread::Recipient;
-use crate::{methods, spans};
+use crate::{audited, methods, spans};
 
 /// The client of a call, and what its headers request.
 pub(super) struct Client {
     pub remote: Remote,
     pub local: Option<SocketAddr>,
+    /// For the audit log.
+    pub certificate: Option<Arc<str>>,
     pub activity: Weak<Activity>,
     pub metadata: Metadata,
     pub timeout: Option<Duration>,
@@ -59,13 +62,21 @@ pub(super) async fn run(
     mut reader: Reader,
 ) -> Reply {
     let deadline = client.timeout.map(|timeout| Instant::now() + timeout);
+    // A certificate never identifies the user of the gateway.
+    let call_info =
+        |span| client.metadata.call(None, client.certificate.as_ref(), client.remote, span);
     // As in etcd, invalid JSON is no call, and is not counted.
     let payload = if route.streams_requests {
         Bytes::new()
     } else {
         match reader.only(&context.shared.intake).await {
             Ok(payload) => payload,
-            Err(status) => return Reply::Failed(status),
+            Err(status) => {
+                if let Ok(call) = call_info(Span::default()) {
+                    audited::unread(context, &call, route.name, status.code);
+                }
+                return Reply::Failed(status);
+            }
         }
     };
     let metadata = &client.metadata;
@@ -76,8 +87,7 @@ pub(super) async fn run(
     let result = {
         let front = Gateway { metadata, reader, payload, logged: &observer.request };
         let answer = pin!(async {
-            // A certificate never identifies the user of the gateway.
-            let call = metadata.call(None, client.remote, span.clone())?;
+            let call = call_info(span.clone())?;
             observer.identify(context, &call);
             let service = route.service;
             let name = route.name;

@@ -98,6 +98,7 @@ pub(super) fn accept(
     let client = Client {
         remote: connection.remote,
         local: connection.local,
+        certificate: connection.certificate.clone(),
         activity: connection.activity.clone(),
         metadata: Metadata::of(&metadata, &context.shared.call_metrics.versions),
         timeout: None,

@@ -22,7 +22,9 @@ use super::mutex::requests::{self, Prefix};
 use super::mutex::watcher::Watcher;
 use super::mutex::{self, retry::retry, without_code};
 use crate::admission;
+use crate::audited;
 use crate::context::{CallInfo, Context};
+use crate::handled::Deleting;
 use crate::memory::LockMemory;
 use crate::status::Status;
 use crate::stream::{Encode, Responses, Room, Sender};
@@ -90,9 +92,10 @@ pub(crate) async fn resign(
     context: Arc<Context>,
     credentials: Credentials,
     request: ResignRequest,
-) -> Result<ResignResponse, Status> {
+) -> Result<Deleting<ResignResponse>, Status> {
     let response = write_as_leader(context, credentials, request.leader, requests::resign).await?;
-    Ok(ResignResponse { header: response.header })
+    let deleted = response.succeeded.into();
+    Ok(Deleting { response: ResignResponse { header: response.header }, deleted })
 }
 
 async fn write_as_leader(
@@ -150,7 +153,12 @@ pub(crate) async fn observe(
         let result = tokio::select! {
             result = send_leaders(&context, &call.credentials, &prefix, &sender) => match result {
                 // etcd ends the stream without an error if it cannot read the election.
-                Err(status) if is_about_user(&status) => Ok(()),
+                Err(status) if is_about_user(&status) => {
+                    let name = &prefix.key[..prefix.key.len() - 1];
+                    let subject = || audit::subjects::election(name);
+                    audited::stream_failed(&context, &call, "Observe", subject, &status);
+                    Ok(())
+                }
                 result => result,
             },
             status = admission::leader_lost(&context), if call.require_leader => Err(status),

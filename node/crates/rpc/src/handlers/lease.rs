@@ -9,6 +9,7 @@ use prost::Message as _;
 use server::member::access::Credentials;
 
 use crate::admission;
+use crate::audited;
 use crate::context::{CallInfo, Context};
 use crate::spans;
 use crate::status::Status;
@@ -123,7 +124,7 @@ pub(crate) async fn keep_alive(
 
 /// Renews a lease for each request, until the client sends no more.
 async fn renew_all(
-    context: &Context,
+    context: &Arc<Context>,
     call: &CallInfo,
     requests: &mut impl Requests,
     sender: &Sender<pb::LeaseKeepAliveResponse>,
@@ -144,7 +145,10 @@ async fn renew_all(
         let _span = call.span.child(|| spans::lease_renew(&request));
         let renewed = tokio::select! {
             biased;
-            renewed = renew(context, call, request.id) => renewed?,
+            renewed = renew(context, call, request.id) => renewed.inspect_err(|status| {
+                let subject = || audit::subjects::only_denials().of_lease(request.id);
+                audited::stream_failed(context, call, "LeaseKeepAlive", subject, status);
+            })?,
             status = withdrawal::renewal_is_late(context) => return Err(status),
         };
         if let Some(chosen) = context.choose_for_usage(call, began) {

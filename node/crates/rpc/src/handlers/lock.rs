@@ -9,6 +9,7 @@ use server::member::access::Credentials;
 use super::kv;
 use super::mutex::{self, without_code};
 use crate::context::Context;
+use crate::handled::Deleting;
 use crate::status::Status;
 
 /// `Lock.Lock`: returns when the lease holds the lock.
@@ -28,8 +29,8 @@ pub(crate) async fn unlock(
     context: Arc<Context>,
     credentials: Credentials,
     request: UnlockRequest,
-) -> Result<UnlockResponse, Status> {
+) -> Result<Deleting<UnlockResponse>, Status> {
     let delete = pb::DeleteRangeRequest { key: request.key, ..Default::default() };
     let deleted = kv::delete_range(context, credentials, delete).await.map_err(without_code)?;
-    Ok(UnlockResponse { header: deleted.header })
+    Ok(Deleting { response: UnlockResponse { header: deleted.header }, deleted: deleted.deleted })
 }

@@ -42,6 +42,7 @@ use self::retry::retry;
 use super::{kv, lease};
 use crate::admission;
 use crate::context::Context;
+use crate::handled::at_revision;
 use crate::locks::claims::{Claim, Share};
 use crate::locks::queue::Turn;
 use crate::memory::LockMemory;
@@ -293,12 +294,28 @@ impl Acquisition {
             let delete = self.contender.withdraw(claim.modified);
             write_as(&self.context, &claim.user, delete).await
         };
-        if let Err(status) = Box::pin(retry(&self.context, None, attempt)).await {
+        let withdrawn = Box::pin(retry(&self.context, None, attempt)).await;
+        if let Ok(response) = &withdrawn {
+            self.audit_withdrawal(response);
+        }
+        if let Err(status) = withdrawn {
             tracing::debug!(
                 lease = format!("{:x}", self.contender.lease),
                 error = status.message,
                 "the key of an abandoned Lock or Campaign call stays until its lease ends"
             );
+        }
+    }
+
+    /// The line of the call, which has the caller and the same lease, can precede this deletion.
+    fn audit_withdrawal(&self, response: &pb::TxnResponse) {
+        let Some(log) = &self.context.member.audit else { return };
+        let key = std::slice::from_ref(&self.contender.key);
+        let subject = audit::subjects::deletion(key).of_lease(self.contender.lease);
+        if log.config.policy.selects(&subject) {
+            let deleted = Some(response.succeeded.into());
+            let outcome = audit::Outcome { deleted, ..at_revision(&response.header) };
+            log.add_own("LockAbandoned", &subject, outcome);
         }
     }
 

@@ -22,6 +22,7 @@ use tokio::sync::{Mutex, Notify};
 
 use self::direct::Direct;
 use super::unconfirmed::{AuthVersion, Unconfirmed};
+use crate::audited::AuditedCall;
 use crate::cold_reads::without_disk;
 use crate::context::{CallInfo, Context};
 use crate::limits::Limit;
@@ -102,7 +103,7 @@ async fn remove_in_turn(stream: Arc<WatchStream>, turn: &Mutex<()>) {
 
 /// Returns when the client has reset the stream.
 async fn read_requests(
-    context: &Context,
+    context: &Arc<Context>,
     call: &CallInfo,
     unconfirmed: &Unconfirmed,
     stream: &WatchStream,
@@ -130,8 +131,15 @@ async fn read_requests(
             Some(RequestUnion::CreateRequest(create)) => {
                 let began = Instant::now();
                 let _span = call.span.child(|| spans::watch(&create));
-                match permit_watch(context, &call.credentials, unconfirmed, &create).await {
-                    Ok(()) => create_within_limit(context, stream, &create),
+                let subject = || audit::subjects::watch(&create);
+                let mut audited = AuditedCall::begin(context, call, "Watch", subject);
+                let permitted =
+                    permit_watch(context, &call.credentials, unconfirmed, &create).await;
+                if let (Some(audited), Err(error)) = (&mut audited, &permitted) {
+                    audited.end(Err(&error.clone().into()));
+                }
+                match permitted {
+                    Ok(()) => create_audited(context, stream, &create, audited).await,
                     // Clients retry a stream that ends, but not a watch that is cancelled.
                     Err(error) if error.code() == api::Code::Unavailable => {
                         return Err(error.into());
@@ -150,16 +158,42 @@ async fn read_requests(
     }
 }
 
-fn create_within_limit(context: &Context, stream: &WatchStream, create: &pb::WatchCreateRequest) {
+/// A watch without its line is cancelled, and the others of its stream continue.
+async fn create_audited(
+    context: &Context,
+    stream: &WatchStream,
+    create: &pb::WatchCreateRequest,
+    mut audited: Option<Box<AuditedCall>>,
+) {
+    let started = match &mut audited {
+        Some(audited) => audited.start().await,
+        None => Ok(()),
+    };
+    let created = started.and_then(|()| create_within_limit(context, stream, create));
+    if let Some(audited) = &mut audited {
+        audited.end(created.as_ref().map(|()| audit::Outcome::default()));
+    }
+    if let Err(status) = created {
+        stream.refuse(&status.message);
+    }
+}
+
+fn create_within_limit(
+    context: &Context,
+    stream: &WatchStream,
+    create: &pb::WatchCreateRequest,
+) -> Result<(), Status> {
     let bytes = stream.all_watchers_bytes();
     let max = context.shared.memory.watchers_bytes_max();
     if bytes <= max {
-        return stream.create(create);
+        stream.create(create);
+        return Ok(());
     }
     context.shared.limits.count(Limit::Watchers);
-    stream.refuse(&format!(
+    let text = format!(
         "quorate: the watchers of this member use {bytes} bytes, at most {max} are allowed: cancel unused watches, or give the member more memory"
-    ));
+    );
+    Err(Status::new(api::Code::ResourceExhausted, text))
 }
 
 /// Checks the token, and the permission to read the keys of a watch. As in etcd, a watch continues if

@@ -241,9 +241,21 @@ async fn revoke(member: &Member, raft_client: &RaftClient, id: LeaseId, term: u6
         ..Default::default()
     };
     member.set_root(&mut request);
+    // Only this member has the cause: the entry is the same as for a client's call.
+    let audit = member.audit.as_deref().filter(|log| {
+        let writes = &log.config.policy.writes;
+        member
+            .state
+            .get()
+            .lessor
+            .with_keys(id, |mut keys| Iterator::any(&mut keys, |key| writes.overlap(key, b"")))
+    });
     match member.propose_here(raft_client, request, term).await {
         Ok(_) => {
             member.stats.leases_expired.fetch_add(1, Ordering::Relaxed);
+            if let Some(log) = audit {
+                log.add_own("LeaseExpired", &audit::subjects::lease(id.0), Default::default());
+            }
         }
         Err(error) => {
             tracing::warn!(lease = format!("{:016x}", id.0), %error, "failed to revoke lease")

@@ -14,6 +14,7 @@
 //! The applier waits for the committer of the database only in [`ApplierLoop::wait_for_room`], and
 //! a stop ends that wait.
 
+mod audited;
 pub(crate) mod compaction;
 pub(crate) mod inbox;
 mod log_lines;
@@ -34,6 +35,7 @@ use raftpb::{Entry, Snapshot};
 use workers::Timer;
 
 use crate::log_window::LogWindow;
+use crate::loops::applier::audited::AuditedEntry;
 use crate::loops::applier::compaction::Compaction;
 use crate::loops::applier::inbox::{ApplierInbox, Job};
 use crate::loops::applier::publisher::Publisher;
@@ -87,6 +89,7 @@ pub(crate) struct ApplierLoop {
     pub(crate) invalid_changes: LogWindow,
     /// Limits the log lines about requests that have failed.
     pub(crate) failed_requests: LogWindow,
+    pub audit: Option<Arc<audit::Log>>,
 }
 
 impl ApplierLoop {
@@ -187,6 +190,10 @@ impl ApplierLoop {
                 if entry.entry_type() != raftpb::EntryType::EntryNormal);
             let is_conf_change = entry.entry_type() != raftpb::EntryType::EntryNormal;
             let members_before = is_conf_change.then(|| self.applier.cluster().get());
+            let audited = self
+                .audit
+                .as_deref()
+                .map(|log| (log, AuditedEntry::read(log, &self.applier, entry)));
             let outcome = self
                 .applier
                 .apply_entry(entry, &|id| self.publisher.is_local(id), now)
@@ -196,6 +203,9 @@ impl ApplierLoop {
                 }
                 error.to_string()
             })?;
+            if let Some((log, audited)) = audited {
+                audited.log(log, &outcome);
+            }
             // This includes the wait for space, and `follow` of the previous entry: the clock is
             // read only once for each entry.
             let ended = Instant::now();

@@ -264,6 +264,7 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
     let wal_dir = config.storage.wal_dir();
     let hold = Arc::new(LogHold::new(shared.progress.clone(), Arc::default(), wal_dir));
     ApplierLoop {
+        audit: None,
         applier: bootstrapped.applier,
         publisher: Publisher::new(
             shared.inbox.clone(),

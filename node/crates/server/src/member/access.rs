@@ -205,6 +205,14 @@ impl Member {
         identity.ok_or(api::Error::InvalidAuthToken)
     }
 
+    /// The user of a request, for the audit log; `None` if [`identify`](Member::identify) has none,
+    /// or would have to wait.
+    #[must_use]
+    pub fn user_of(&self, credentials: &Credentials) -> Option<String> {
+        let user = self.identify_now(credentials).ok()?.user;
+        (!user.is_empty()).then_some(user)
+    }
+
     /// The name of a client for statistics: its user, or the common name of its certificate. It
     /// grants nothing, and verifies no signature: a new JSON Web Token has no name yet.
     #[must_use]

@@ -64,6 +64,8 @@ pub struct Member {
     pub clock: Arc<dyn Clock>,
     pub committer: Arc<committer::Control>,
     pub stats: Arc<Stats>,
+    /// `None` without `--audit-log-path`.
+    pub audit: Option<Arc<audit::Log>>,
     pub(crate) wal_metrics: Arc<WalMetrics>,
     pub(crate) disks: Arc<Disks>,
     pub quota: Quota,

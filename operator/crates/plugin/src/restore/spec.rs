@@ -114,7 +114,7 @@ mod tests {
         ("networkPolicy", "clients enabled"),
         (
             "options",
-            "autoCompaction autoDefrag electionTimeout extraArgs heartbeatInterval logFormat \
+            "audit autoCompaction autoDefrag electionTimeout extraArgs heartbeatInterval logFormat \
             logLevel maxRequestBytes maxTxnOps quotaBackendBytes snapshotCount watchProgressNotifyInterval",
         ),
         ("peerService", "annotations labels"),

@@ -204,6 +204,11 @@ fn saved(settings: &Settings) -> Vec<(&'static str, Vec<u8>)> {
 
 /// Flags that only Quorate has, so there is nothing to compare.
 const OWN_FLAGS: &[&str] = &[
+    "audit-log-max-bytes",
+    "audit-log-path",
+    "audit-on-failure",
+    "audit-reads",
+    "audit-writes",
     "auto-defrag",
     "auto-repair",
     "auto-withdraw",

@@ -19,9 +19,10 @@ use crate::world::{workspace, world};
 type Names = BTreeSet<String>;
 
 /// The programs, and the commands of `quorate` that have a parser of their own.
-const COMMANDS: [&str; 13] = [
+const COMMANDS: [&str; 14] = [
     "kubectl-quorate",
     "quorate",
+    "quorate audit",
     "quorate bench",
     "quorate completion",
     "quorate console",

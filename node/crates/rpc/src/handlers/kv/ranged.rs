@@ -5,6 +5,9 @@ use bytes::{Buf, BufMut};
 use mvcc::{Listing, Meter, Mvcc, RangeOptions};
 use prost::encoding::{DecodeContext, WireType};
 use prost::{DecodeError, Message};
+use server::reconfig_check::digest::Digest;
+
+use crate::handled::{Handled, at_revision};
 
 /// It is encoded as a [`pb::RangeResponse`], with the fields in their usual order.
 #[derive(Debug)]
@@ -45,6 +48,18 @@ impl Ranged {
     pub(super) fn pairs(&self) -> usize {
         let listed = self.listing.as_ref().map_or(0, Listing::count);
         self.response.kvs.len() + listed
+    }
+}
+
+impl Handled for Ranged {
+    type Message = Self;
+
+    fn outcome(&self) -> audit::Outcome<'_> {
+        at_revision(&self.response.header)
+    }
+
+    fn into_message(self) -> (Self, Option<Digest>) {
+        (self, None)
     }
 }
 

@@ -1,0 +1,197 @@
+//! The files of the log.
+//!
+//! ```text
+//! audit.log ── full ──▶ audit.log.1, audit.log.2, … ── the oldest ──▶ removed
+//! ```
+//!
+//! The numbers grow, so a file is renamed only once, and the order does not depend on a clock. A path
+//! that is not a regular file, such as `/dev/stdout`, is neither rotated nor locked.
+
+use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{
+    DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
+};
+use std::path::{Path, PathBuf};
+
+/// The size of the log is divided among this many files.
+const FILES_MAX: usize = 8;
+
+/// The writing end of the log.
+pub(crate) struct Files {
+    path: PathBuf,
+    file_bytes_max: u64,
+    open: Option<Open>,
+    /// That of the last file, which the next one gets.
+    mode: Option<u32>,
+}
+
+struct Open {
+    file: File,
+    /// The path is a regular file and no link.
+    is_own: bool,
+    can_sync: bool,
+    inode: u64,
+}
+
+impl Files {
+    pub(crate) fn new(path: PathBuf, bytes_max: u64) -> Self {
+        Self { path, file_bytes_max: bytes_max / FILES_MAX as u64, open: None, mode: None }
+    }
+
+    /// Appends whole lines. After an error the file has none of them, and is closed, so that its owner
+    /// can free its space.
+    pub(crate) fn append(&mut self, lines: &[u8], syncs: bool) -> io::Result<()> {
+        let (mut open, bytes) = self.with_room(lines.len() as u64)?;
+        let mut written = open.file.write_all(lines);
+        if syncs && open.can_sync {
+            written = written.and_then(|()| open.file.sync_data());
+        }
+        if written.is_ok() {
+            self.open = Some(open);
+        } else if open.is_own {
+            // If this fails too, the next `open` ends the torn line.
+            let _ = open.file.set_len(bytes);
+        }
+        written
+    }
+
+    /// Takes the file to append to, with its size.
+    fn with_room(&mut self, needed: u64) -> io::Result<(Open, u64)> {
+        // Lines in a file that was moved or removed would be lost without an error.
+        let is_at_path = |open: &Open| {
+            !open.is_own || fs::metadata(&self.path).is_ok_and(|found| found.ino() == open.inode)
+        };
+        let open = match self.open.take().filter(is_at_path) {
+            Some(open) => open,
+            None => self.open_file()?,
+        };
+        let metadata = open.file.metadata()?;
+        if !open.is_own || metadata.len() == 0 || metadata.len() + needed <= self.file_bytes_max {
+            return Ok((open, metadata.len()));
+        }
+        self.mode = Some(metadata.mode());
+        self.rotate()?;
+        Ok((self.open_file()?, 0))
+    }
+
+    fn rotate(&self) -> io::Result<()> {
+        let rotated = rotated_files(&self.path)?;
+        let next = rotated.last().map_or(1, |(number, _)| number.saturating_add(1));
+        fs::rename(&self.path, self.path.with_added_extension(next.to_string()))?;
+        // Next to these, there are the renamed file and the new one.
+        for (_, path) in rotated.iter().rev().skip(FILES_MAX - 2) {
+            fs::remove_file(path)?;
+        }
+        Ok(())
+    }
+
+    fn open_file(&mut self) -> io::Result<Open> {
+        let directory = directory_of(&self.path);
+        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        let is_own = fs::symlink_metadata(&self.path).map_or(true, |found| found.is_file());
+        let mut options = File::options();
+        let mut file =
+            options.read(is_own).append(true).create(true).mode(0o600).open(&self.path)?;
+        if is_own {
+            // Other errors mean that the file system has no locks.
+            if let Err(TryLockError::WouldBlock) = file.try_lock() {
+                return Err(io::Error::other(
+                    "another process writes it; each member needs its own",
+                ));
+            }
+            if let Some(mode) = self.mode.take() {
+                file.set_permissions(Permissions::from_mode(mode))?;
+            }
+            end_torn_line(&mut file)?;
+            File::open(directory)?.sync_all()?;
+        }
+        let metadata = file.metadata()?;
+        Ok(Open { file, is_own, can_sync: metadata.is_file(), inode: metadata.ino() })
+    }
+}
+
+/// After a crash, the next line must not continue a part of the last one.
+fn end_torn_line(file: &mut File) -> io::Result<()> {
+    let Some(offset) = file.metadata()?.len().checked_sub(1) else {
+        return Ok(());
+    };
+    let mut last = [0];
+    file.read_exact_at(&mut last, offset)?;
+    if last == *b"\n" { Ok(()) } else { file.write_all(b"\n") }
+}
+
+/// The rotated files of the log at `path` with their numbers, the oldest first.
+///
+/// # Errors
+/// Its directory cannot be read.
+pub fn rotated_files(path: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+    let mut rotated = Vec::new();
+    for entry in fs::read_dir(directory_of(path))? {
+        let other = entry?.path();
+        let number = other.extension().and_then(|text| text.to_str()?.parse().ok());
+        if let Some(number) = number.filter(|_| other.file_stem() == path.file_name()) {
+            rotated.push((number, other));
+        }
+    }
+    rotated.sort();
+    Ok(rotated)
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mode(path: &Path) -> u32 {
+        fs::metadata(path).unwrap().mode() & 0o777
+    }
+
+    #[test]
+    fn rotation_keeps_the_newest_lines_and_the_mode() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("new/audit.log");
+        let mut files = Files::new(path.clone(), 80);
+        files.append(b"first\n", true).unwrap();
+        assert_eq!((mode(&path), mode(directory_of(&path))), (0o600, 0o700));
+        fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
+        fs::write(path.with_extension("log.old"), "").unwrap();
+        for number in 100..130 {
+            files.append(format!("{number}.\n").as_bytes(), false).unwrap();
+        }
+        let rotated = rotated_files(&path).unwrap().into_iter().map(|(_, path)| path);
+        let all: String =
+            rotated.chain([path.clone()]).map(|path| fs::read_to_string(path).unwrap()).collect();
+        assert_eq!(all, (114..130).map(|number| format!("{number}.\n")).collect::<String>());
+        assert_eq!(mode(&path), 0o640);
+        assert!(path.with_extension("log.old").exists());
+    }
+
+    #[test]
+    fn a_torn_line_is_ended_and_a_removed_file_is_created_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("audit.log");
+        fs::write(&path, "{\"ti").unwrap();
+        let mut files = Files::new(path.clone(), 1 << 20);
+        files.append(b"a\n", false).unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "{\"ti\na\n");
+        let second = Files::new(path.clone(), 1 << 20).append(b"x\n", false);
+        assert!(second.unwrap_err().to_string().contains("another process"));
+        fs::remove_file(&path).unwrap();
+        files.append(b"b\n", false).unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "b\n");
+    }
+
+    #[test]
+    fn a_link_is_not_renamed() {
+        let dir = tempfile::tempdir().unwrap();
+        let link = dir.path().join("stdout");
+        std::os::unix::fs::symlink("target", &link).unwrap();
+        let mut files = Files::new(link.clone(), 8);
+        (0..3).for_each(|_| files.append(b"line\n", true).unwrap());
+        assert_eq!(fs::read_to_string(link).unwrap().lines().count(), 3);
+    }
+}

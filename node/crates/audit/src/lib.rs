@@ -1,0 +1,28 @@
+//! The audit log of a member: one line of JSON for each call that a policy selects.
+//!
+//! ```text
+//! request ─ subjects ─▶ Subject ─ policy ─▶ Event ─ line ─▶ queue ─ thread `audit` ─▶ files
+//! ```
+//!
+//! - `subject`, [`subjects`]: what a request is about, without its values and passwords.
+//! - `policy`: which subjects get a line.
+//! - `line`: the format.
+//! - `files`: the file, its rotation, and the repair of a torn line.
+//! - `log`: the queue and its writer, and the two rules for a log that cannot be written.
+//!
+//! `rpc` adds the lines of calls, and `server` those of changes that need no call, such as the end
+//! of a lease. Neither touches the file. The command `quorate audit` reads it (`audit-search`).
+#![forbid(unsafe_code)]
+
+mod files;
+mod line;
+mod log;
+mod policy;
+mod subject;
+pub mod subjects;
+
+pub use files::rotated_files;
+pub use line::{Caller, Ending, Event, KEY_BYTES_MAX, Outcome};
+pub use log::{Config, Log, OnFailure, Refused, write_metrics};
+pub use policy::{Policy, Prefixes};
+pub use subject::Subject;
