@@ -1,7 +1,7 @@
 //! Command-line flags with the syntax of Go's `flag` package, as in etcd: `-x` and `--x`, `-x=v`
 //! and `-x v`, booleans only as `-x` or `-x=v`; the first argument that is not a flag ends them.
 //!
-//! The table contains every flag of etcd 3.7.3. One that has no effect causes a warning at the start.
+//! The table contains every flag of etcd 3.7. One that has no effect causes a warning at the start.
 
 mod former;
 
@@ -62,7 +62,7 @@ macro_rules! flags {
 
 use Kind::{Bool, Duration, Gate, Ignored, Int, Removed, Renamed, Text, Unsigned, Urls};
 
-/// Every flag of etcd 3.7.3, in the sections of its help, and those that only 3.5 and 3.6 have.
+/// Every flag of etcd 3.7, in the sections of its help, and those that only 3.5 and 3.6 have.
 /// A flag that only Quorate has must also be in [`migration::QUORATE_FLAGS`].
 pub(crate) const FLAGS: &[Flag] = flags! {
     ["General"]
@@ -274,7 +274,7 @@ pub(crate) const CLIENT_NAMES: Flag = Flag {
     section: "",
 };
 
-/// Every feature gate of etcd 3.7.3.
+/// Every feature gate of etcd 3.7.
 pub(crate) const FEATURE_GATES: &[&str] = &[
     "CompactHashCheck",
     "FastLeaseKeepAlive",

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use tls::{AllowedNames, CipherSuites, KeyPairFiles, Settings, Version, Versions};
 
 use crate::flags::Given;
-use crate::urls::{Listen, url_host};
+use crate::urls::{Listen, certified_host};
 
 /// The TLS settings of one port.
 #[derive(Debug, Clone, Default)]
@@ -287,7 +287,7 @@ fn self_signed(
         }
     }
     let tls = listeners.iter().filter(|listener| listener.is_tls);
-    let hosts = tls.map(|listener| url_host(&listener.url).to_owned());
+    let hosts = tls.map(|listener| certified_host(&listener.url).to_owned());
     let hosts: Vec<String> = hosts.collect();
     Ok(Security {
         self_signed: (!hosts.is_empty()).then(|| SelfSigned {

@@ -177,6 +177,15 @@ pub(crate) fn check_url(flag: &str, url: &str) -> Result<String> {
     Ok(format!("{scheme}://{host_port}"))
 }
 
+/// The name of a listener in a generated certificate; empty if it has none. Clients verify the host of
+/// a unix socket's URL too, with or without a port.
+pub(crate) fn certified_host(url: &str) -> &str {
+    let Some(rest) = url.strip_prefix("unixs://") else {
+        return url_host(url);
+    };
+    rest.split(['/', ':']).next().filter(|host| host.is_ascii()).unwrap_or_default()
+}
+
 /// The host part of a checked URL, without brackets; empty for a unix socket.
 pub(crate) fn url_host(url: &str) -> &str {
     if url.starts_with("unix") {

@@ -24,6 +24,7 @@ mod bench_operator;
 mod build;
 mod changed;
 mod check;
+mod detrand;
 mod edges;
 mod git;
 mod gofail;
@@ -45,6 +46,7 @@ mod steps;
 mod suites;
 mod tidy;
 mod tools;
+mod upstream;
 
 use std::process::ExitCode;
 

@@ -16,7 +16,9 @@ use std::time::{Duration, Instant};
 use crate::build::{self, Built, Part, TestProgram};
 use crate::runner::{self, Settings};
 use crate::{Result, git, packaged, releases, speed, suites, tools};
-use table::{APPLICATIONS, CLOUDS, LONG_SUITES, LongSuite, MIGRATION, Member, Seeds, UPGRADE};
+use table::{
+    APPLICATIONS, CLOUDS, LONG_SUITES, LongSuite, MIGRATION, Member, Seeds, UPGRADE, UPSTREAM,
+};
 
 /// No round starts if less than this is left of the budget.
 const ROUND_AT_LEAST: Duration = Duration::from_secs(10);
@@ -142,6 +144,9 @@ fn without_failpoints(suites: &[&LongSuite]) -> Result<Built> {
         tools.extend(tools::MIGRATION);
     }
     tools.extend(tools::OF_LONG_SUITES.iter().filter(|name| runs(name)));
+    if runs(UPSTREAM) {
+        tools.push(tools::NEXT_RELEASE);
+    }
     // A test without its tool is reported as skipped.
     let (built, _missing) = suites::prepare(&tools)?;
     Ok(built)

@@ -63,6 +63,7 @@ const ONLY_LONG: &[(&str, &str)] = &[
     ("e2e", "migration::long::"),
     ("e2e", "self_repair::long::"),
     ("kubetest", "clouds::"),
+    ("e2e", "upstream::long::"),
     ("kubetest", "long_migration::"),
     ("kubetest", "shards::"),
     ("kubetest", "thousand::"),

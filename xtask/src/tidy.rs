@@ -24,7 +24,7 @@ mod statics;
 mod tokens;
 
 use crate::edges::CRATES;
-use crate::{Result, paths, qualify, reference, releases, suites};
+use crate::{Result, paths, qualify, reference, releases, suites, upstream};
 use graph::Graph;
 
 /// `cargo xtask tidy`
@@ -51,6 +51,7 @@ pub(crate) fn command() -> Result<()> {
     problems.extend(named_tests::check()?);
     problems.extend(files::sizes()?);
     problems.extend(releases::removed_lines()?);
+    problems.extend(upstream::check(&texts, &upstream::version()?));
     problems.extend(reference::check());
     problems.extend(qualify::check_table()?);
     if problems.is_empty() {

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use crate::{Result, gofail, install, packaged, paths, releases, steps};
+use crate::{Result, detrand, gofail, install, packaged, paths, releases, steps, upstream};
 
 /// Programs of one Go module that are built together.
 struct Toolset {
@@ -72,13 +72,16 @@ pub(crate) const MIGRATION: &[&str] = &["etcd-3.5.30", "etcd-3.5.37"];
 pub(crate) const OF_LONG_SUITES: &[&str] =
     &["kube-storage", "kube-integration", "kube-correctness"];
 
+/// The release after the announced one, which only the long suite `upstream` uses; likewise.
+pub(crate) const NEXT_RELEASE: &str = "etcd-next-release";
+
 struct Program {
     /// The name of the executable.
     name: &'static str,
     package: &'static str,
     kind: Kind,
     /// The arguments that print the version, and the expected part of the output; `None` if there
-    /// is no such command.
+    /// is no such command. `@ETCD_VERSION@` stands for the announced version.
     version: Option<(&'static str, &'static str)>,
 }
 
@@ -94,19 +97,19 @@ const TOOLSETS: &[Toolset] = &[
                 name: "etcd",
                 package: "go.etcd.io/etcd/server/v3",
                 kind: Kind::Main,
-                version: Some(("--version", "etcd Version: 3.7.3")),
+                version: Some(("--version", "etcd Version: @ETCD_VERSION@")),
             },
             Program {
                 name: "etcdctl",
                 package: "go.etcd.io/etcd/etcdctl/v3",
                 kind: Kind::Main,
-                version: Some(("version", "etcdctl version: 3.7.3")),
+                version: Some(("version", "etcdctl version: @ETCD_VERSION@")),
             },
             Program {
                 name: "etcdutl",
                 package: "go.etcd.io/etcd/etcdutl/v3",
                 kind: Kind::Main,
-                version: Some(("version", "etcdutl version: 3.7.3")),
+                version: Some(("version", "etcdutl version: @ETCD_VERSION@")),
             },
             Program {
                 name: "bbolt",
@@ -227,6 +230,19 @@ const TOOLSETS: &[Toolset] = &[
             package: "go.etcd.io/etcd/server/v3",
             kind: Kind::Failpoints,
             version: Some(("--version", "etcd Version: 3.6.16")),
+        }],
+    },
+    // Its module has the libraries of the toolset `etcd`, so that they are in Go's build cache.
+    Toolset {
+        name: NEXT_RELEASE,
+        module: "tests/tools/etcd-next-release",
+        sources: &[],
+        link_flags: "-s -w",
+        programs: &[Program {
+            name: NEXT_RELEASE,
+            package: "go.etcd.io/etcd/server/v3",
+            kind: Kind::Main,
+            version: Some(("--version", "etcd Version: 3.8.0-alpha.0")),
         }],
     },
     // Debian 13's etcd. It does not store the promotion of a learner in its database.
@@ -463,6 +479,7 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
             .filter(|name| !OF_LONG_SUITES.contains(name))
             .filter(|name| *name != packaged::CYCLONEDX)
             .filter(|name| *name != packaged::AZURITE)
+            .filter(|name| *name != NEXT_RELEASE)
             .collect(),
         _ => chosen.iter().map(String::as_str).collect(),
     };
@@ -544,6 +561,9 @@ fn build(set: &Toolset, cache: &Path, go: &str) -> Result<PathBuf> {
         }
         go.arg(program.package);
         steps::step(&format!("build {}", program.name), &mut go)?;
+        if program.package == "go.etcd.io/etcd/server/v3" {
+            detrand::settle(&target)?;
+        }
         check_version(program, &target)?;
     }
     match fs::rename(&unfinished, &home) {
@@ -569,7 +589,8 @@ fn check_version(program: &Program, file: &Path) -> Result<()> {
         return Ok(());
     };
     let output = steps::output(Command::new(file).args(arguments.split(' ')))?;
-    if output.contains(expected) {
+    let expected = expected.replace("@ETCD_VERSION@", &upstream::version()?);
+    if output.contains(&expected) {
         return Ok(());
     }
     Err(format!(

@@ -81,7 +81,7 @@ fn run(words: &[&str]) -> Result<()> {
 const HELP: &str = "\
 kube-cluster up [--nodes N] [--store etcd|quorate] [--ip-families LIST] [--image FILE.tar].. [--keep]
         Runs a Kubernetes cluster of N nodes (1 to 3, default 3) until Ctrl-C. Prints its KUBECONFIG.
-        --store  the program of the API server's own three members: etcd 3.7.3, or Quorate
+        --store  the program of the API server's own three members: etcd, or Quorate
         --ip-families  ipv4 (default), ipv6, or for dual-stack ipv4,ipv6 or ipv6,ipv4
         --image  image archives to import on every node
         --keep   keeps the files (logs, volumes) at the end

@@ -29,7 +29,7 @@ const LOG_WRITERS_WAIT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Quorate,
-    /// etcd 3.7.3.
+    /// The release of etcd that Quorate announces.
     Etcd,
 }
 

@@ -301,6 +301,20 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: false,
         member: Member::Test,
     },
+    // The next minor release of etcd, and the comparisons with its last patches that mostly wait.
+    LongSuite {
+        name: UPSTREAM,
+        packages: &["e2e"],
+        only: &["upstream::long::"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[],
+        at_once: 3,
+        rounds: 1,
+        test_max_s: 300,
+        only_without_budget: true,
+        member: Member::Test,
+    },
     // The time that a member needs to repair a database of 1 GB.
     LongSuite {
         name: "self-repair",
@@ -530,6 +544,9 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         member: Member::Failpoints,
     },
 ];
+
+/// The suite that needs [`crate::tools::NEXT_RELEASE`].
+pub(super) const UPSTREAM: &str = "upstream";
 
 /// The suite that needs the programs of the latest release.
 pub(super) const UPGRADE: &str = "upgrade";

@@ -27,13 +27,14 @@ pub enum Fatal {
     Alarm { key: Vec<u8>, reason: String },
     /// The cluster version is newer than this program.
     #[error(
-        "entry {index} sets the cluster version to {cluster}, but this server is {server}: install a version that is not older"
+        "entry {index} sets the cluster version to {cluster}, but this server is {server}: {way_back}"
     )]
     TooOld {
         index: u64,
         /// The cluster version set by this entry.
         cluster: String,
         server: String,
+        way_back: String,
     },
     /// A member has started whose addition this member has rejected.
     #[error(

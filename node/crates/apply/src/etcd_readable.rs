@@ -1,6 +1,6 @@
 //! Finds the entries of the log that an etcd of the cluster's version cannot apply.
 //!
-//! - Members of etcd 3.5 write v2 requests. etcd 3.6 ends at most of them, and 3.7 at all.
+//! - Members of etcd 3.5 write v2 requests. etcd 3.6 and 3.7.5 end at most of them, and 3.7.3 at all.
 //! - After a downgrade, the log has the entries of the higher version, at which the lower one ends.
 //!
 //! etcd applies the log after the last snapshot again at each start, and a new member receives the
@@ -14,8 +14,8 @@ use raftpb::{Entry, EntryType};
 
 use crate::Applier;
 
-/// Members from this version on end at a v2 request that is not about the cluster, and those from
-/// 3.7 on at every v2 request. Only older members propose them. While the cluster version is lower,
+/// Members from this version on end at a v2 request that is not about the cluster, and the early
+/// 3.7 at every v2 request. Only older members propose them. While the cluster version is lower,
 /// there is such a member, or the cluster has no version yet.
 pub(crate) const WITHOUT_V2: Version = Version::new(3, 6);
 

@@ -349,6 +349,7 @@ impl Applier {
                 index: outcome.index,
                 cluster: version.to_string(),
                 server: server.to_string(),
+                way_back: membership::newer::way_back(&version),
             });
         }
         let writer = &mut self.writer;

@@ -349,6 +349,7 @@ fn the_cluster_version_can_change_up_to_the_version_of_the_server() {
             .encode_to_vec();
     let fatal = node.entry(EntryType::EntryNormal, data).expect_err("too new for this server");
     assert!(matches!(fatal, Fatal::TooOld { .. }), "{fatal}");
+    assert!(fatal.to_string().contains("`etcdctl downgrade enable 3.7`"), "{fatal}");
     assert_eq!(
         node.applier.applied().index,
         node.index - 1,

@@ -35,6 +35,7 @@ mod force_new_cluster;
 pub mod json;
 pub mod legacy;
 mod member;
+pub mod newer;
 mod reconcile;
 pub mod store;
 mod url;
@@ -143,6 +144,9 @@ pub enum Error {
     /// The storage version cannot be changed as requested.
     #[error("cannot migrate storage: {0}")]
     Migration(String),
+    /// The data is that of a newer etcd; the text has the way back.
+    #[error("{0}")]
+    Newer(String),
     /// Committed entries are missing from the log.
     #[error("the log ends at index {last}, but {committed} was committed: log files are missing")]
     LogEndsEarly {

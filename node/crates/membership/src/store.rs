@@ -16,6 +16,7 @@ use backend::{Bucket, View, Writer};
 use bytes::Bytes;
 use raftpb::ConfState;
 
+use crate::newer::{self, SERIES_MAX};
 use crate::{DowngradeInfo, Error, Member, MemberId, Version, json};
 
 const CLUSTER_VERSION: &[u8] = b"clusterVersion";
@@ -25,8 +26,6 @@ const STORAGE_VERSION: &[u8] = b"storageVersion";
 const TERM: &[u8] = b"term";
 const REMOVED: &[u8] = b"removed";
 
-/// The newest storage version that this program can write and open.
-pub(crate) const STORAGE_VERSION_MAX: Version = Version::new(3, 7);
 /// The storage version is stored since 3.6; a database without one has version 3.5.
 const STORAGE_VERSION_FIRST: Version = Version::new(3, 6);
 const STORAGE_VERSION_NONE: Version = Version::new(3, 5);
@@ -140,11 +139,28 @@ pub fn schema_version(view: &View) -> Result<Option<Version>, Error> {
 /// Checks that this program can open a database with this storage version.
 ///
 /// # Errors
-/// [`Error::Migration`] if it is newer, or has another major version.
+/// That of [`check_not_newer`], or [`Error::Migration`] for another unknown version.
 pub fn check_schema(view: &View) -> Result<(), Error> {
+    check_not_newer(view)?;
     match schema_version(view)? {
         None => Ok(()),
-        Some(current) => check_plan(&current.to_minor(), &STORAGE_VERSION_MAX),
+        Some(current) => check_plan(&current.to_minor(), &SERIES_MAX),
+    }
+}
+
+/// Checks that the database is not that of a newer etcd. The storage version follows the cluster
+/// version with a delay, in both directions, so either may be the higher one.
+///
+/// # Errors
+/// [`Error::Newer`], or a read error.
+pub fn check_not_newer(view: &View) -> Result<(), Error> {
+    if let Some(version) = storage_version(view)? {
+        newer::check("storage", &version)?;
+    }
+    // `Membership::load` reports a cluster version that cannot be read.
+    match load_cluster_version(view) {
+        Ok(Some(version)) => newer::check("cluster", &version),
+        _ => Ok(()),
     }
 }
 
@@ -192,7 +208,7 @@ fn check_plan(current: &Version, target: &Version) -> Result<(), Error> {
         return Err(Error::Migration("changing major storage version is not supported".to_owned()));
     }
     for version in [current, target] {
-        if *version < STORAGE_VERSION_NONE || *version > STORAGE_VERSION_MAX {
+        if *version < STORAGE_VERSION_NONE || *version > SERIES_MAX {
             return Err(Error::Migration(format!("version \"{version}\" is not supported")));
         }
     }

@@ -430,6 +430,11 @@ fn the_storage_version_can_be_changed_between_supported_versions() {
     assert!(store::check_schema(&database.backend.view()).is_err());
     set(&mut database, b"storageVersion", b"4.0.0");
     assert!(store::check_schema(&database.backend.view()).is_err());
+    // etcd 3.8 has raised the cluster version, and has stopped before the storage version followed.
+    set(&mut database, b"storageVersion", b"3.7.0");
+    database.writer.put(Bucket::Cluster, b"clusterVersion", "3.8.0".into());
+    database.writer.end_local();
+    assert!(matches!(store::check_schema(&database.backend.view()), Err(Error::Newer(_))));
 }
 
 #[test]

@@ -12,11 +12,8 @@ use std::time::Duration;
 pub use crate::version_hold::VersionHold;
 
 /// The etcd version that this member reports to clients and peers. It is only raised when the tests
-/// pass against that version of etcd.
-pub const ANNOUNCED_VERSION: &str = "3.7.3";
-
-/// The cluster version that follows from [`ANNOUNCED_VERSION`].
-pub(crate) const ANNOUNCED_CLUSTER_VERSION: &str = "3.7.0";
+/// pass against that version of etcd; `cargo xtask tidy` lists the pins and pages that must follow.
+pub const ANNOUNCED_VERSION: &str = "3.7.5";
 
 /// The lowest compatible version of a peer, which etcd 3.7 sends, too.
 pub const MIN_CLUSTER_VERSION: &str = "3.0.0";

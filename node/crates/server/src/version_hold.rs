@@ -73,13 +73,15 @@ impl fmt::Display for VersionHold {
 mod tests {
     use super::*;
     use crate::bootstrap::startup_check::PEER_VERSION_MIN;
-    use crate::config::ANNOUNCED_CLUSTER_VERSION;
+    use crate::config::ANNOUNCED_VERSION;
 
     #[test]
     fn the_versions_of_possible_peers_can_be_held() {
         let [oldest, .., newest] = VERSIONS.map(|text| text.parse::<VersionHold>().expect(text));
         assert_eq!(oldest.0, PEER_VERSION_MIN);
-        assert_eq!(newest.0.to_string(), ANNOUNCED_CLUSTER_VERSION);
+        let announced: Version = ANNOUNCED_VERSION.parse().expect("a version");
+        assert_eq!(newest.0, announced.to_minor());
+        assert_eq!(newest.0, membership::newer::SERIES_MAX);
         for text in ["3.4", "3.8", "3", "3.5.0", "3.5.21", "v3.5", "3.05", "3.5 "] {
             assert!(text.parse::<VersionHold>().is_err(), "{text}");
         }

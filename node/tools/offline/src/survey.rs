@@ -205,6 +205,8 @@ pub(crate) fn read(
             (backend, _, _) = open(&path).map_err(held)?;
         }
     }
+    membership::store::check_not_newer(&backend.view())
+        .map_err(|error| Error::Membership(path.clone(), error))?;
     let applied = backend.committed();
     if applied.index < snapshot.index {
         return Err(Error::DatabaseBehind {

@@ -273,5 +273,7 @@ fn answer(cluster: u64, endpoint: String, status: pb::StatusResponse) -> Option<
         applied: status.raft_applied_index,
         database_bytes: status.db_size.try_into().unwrap_or(0),
         errors: status.errors,
+        version: status.version.parse().unwrap_or_default(),
+        is_downgrading: status.downgrade_info.is_some_and(|downgrade| downgrade.enabled),
     })
 }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use membership::{Member, MemberId, is_started};
+use membership::{Member, MemberId, Version, is_started, newer};
 use quorum::{Fault, Health, Policy, Role, Step, UnhealthyReason, View};
 
 use crate::record::Record;
@@ -68,6 +68,9 @@ pub(crate) struct Answer {
     pub(crate) applied: u64,
     pub(crate) database_bytes: u64,
     pub(crate) errors: Vec<String>,
+    /// That of its program.
+    pub(crate) version: Version,
+    pub(crate) is_downgrading: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -211,6 +214,26 @@ fn check_identity(
     Ok(())
 }
 
+/// The learner must be able to join. After the removal, the cluster version rises to the lowest
+/// version of the other members.
+fn check_versions(old: Option<MemberId>, cluster: &Observed) -> Result<(), String> {
+    let others = || cluster.answers.iter().filter(|answer| Some(answer.member) != old);
+    let lowest = others().map(|answer| &answer.version).min();
+    if let Some(version) = lowest.filter(|version| newer::is_newer(version)) {
+        return Err(format!(
+            "the other members run etcd {version}, and this program cannot join a cluster of that version: replace this member with etcd, then {}",
+            newer::way_back(version)
+        ));
+    }
+    if others().any(|answer| answer.is_downgrading) {
+        return Err(
+            "a downgrade is enabled, during which no member can join; run `etcdctl downgrade cancel` first"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
 /// Checks everything that could stop the repair after the removal, as far as it is known before.
 fn begin(
     own: &Own<'_>,
@@ -222,6 +245,7 @@ fn begin(
     let listed = cluster.with_urls(own.peer_urls);
     let old = listed.map(|member| member.id);
     let refuse = |reason| Err(Obstacle::Refuse(reason));
+    check_versions(old, cluster).map_err(Obstacle::Refuse)?;
     match listed {
         Some(member) => check_removal(member, cluster)?,
         None if own.force => {}

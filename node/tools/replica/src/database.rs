@@ -17,6 +17,15 @@ use platform::RealDisk;
 
 use crate::state::State;
 
+/// Checks the storage version in the status of a member, so that no snapshot is transferred only to be
+/// refused. etcd before 3.6 reports none.
+pub fn check_storage_version(text: &str) -> Result<()> {
+    match text.parse() {
+        Ok(version) => Ok(membership::newer::check("storage", &version)?),
+        Err(_) => Ok(()),
+    }
+}
+
 /// An open database. Nothing is written to its file before [`Database::commit`].
 pub struct Database {
     pub writer: Writer,
@@ -55,6 +64,8 @@ impl Database {
         }
         let version =
             membership::store::schema_version(&backend.view())?.map(|version| version.to_string());
+        membership::store::check_not_newer(&backend.view())
+            .context("the snapshot cannot be used")?;
         membership::store::check_schema(&backend.view()).with_context(|| {
             let version = version.as_deref().unwrap_or_default();
             format!("the snapshot has the storage version {version}; use a version of Quorate that supports it")

@@ -55,5 +55,6 @@ mod tls;
 mod tokens;
 mod unix_peers;
 mod upkeep;
+mod upstream;
 mod usage;
 mod watches;

@@ -416,6 +416,12 @@ fn joiners(outputs: &mut Outputs) {
     case("a copy of the directory of a member that runs", elsewhere().with_members(&[]));
     two.members[0].kill();
     case("the data of another cluster", elsewhere().with_members(&[("m0", &url)]));
+    set_storage_version(&copied, "3.8.0");
+    // A start would remove this file, or report it as a damaged log.
+    for file in ["snap/tmp1", "wal/00000000000000ff-00000000000000ff.wal"] {
+        std::fs::write(copied.join("member").join(file), [0xff; 64]).expect("it is writable");
+    }
+    case("data of etcd 3.8", elsewhere().with_members(&[]));
 
     // Peers with implausible responses.
     let members = |id: u64| {
@@ -432,12 +438,24 @@ fn joiners(outputs: &mut Outputs) {
     for case in ["a cluster of another version", "a clock that is far off"] {
         outputs.insert(case, result.clone());
     }
+    let lowered = Fake::downgrading(&members(8), r#"{"etcdserver":"3.8.0","etcdcluster":"3.7.0"}"#);
+    outputs.insert("a downgrade", joiner().with_members(&[("old", &lowered.url)]).run());
     let older = Fake::start(&members(8), r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#, "");
     let result = joiner().with_members(&[("old", &older.url)]).run();
     outputs.insert("a cluster of etcd 3.4", result);
     let strange = Fake::start("rubbish", "{}", "");
     let result = joiner().with_members(&[("old", &strange.url)]).run();
     outputs.insert("a URL that is not a peer URL", result);
+}
+
+fn set_storage_version(data_dir: &Path, version: &'static str) {
+    let disk = std::sync::Arc::new(platform::RealDisk);
+    let file = data_dir.join("member/snap/db");
+    let opened = backend::Backend::open(disk, &file, backend::Options::default());
+    let (_backend, mut writer, mut committer) = opened.expect("the database of a stopped member");
+    writer.put(backend::Bucket::Meta, b"storageVersion", version.into());
+    writer.end_local();
+    assert!(committer.commit_all(Duration::from_secs(60)).expect("a commit"));
 }
 
 /// Clusters whose version is not set yet. These starts take longer, because they wait for the

@@ -12,7 +12,7 @@
 //! Another test starts the members from the static Pods of kubeadm (kubeadm.rs).
 //!
 //! `make test-all` runs a small load. `make more` sets `QUORATE_KUBE=whole`, which runs the full load
-//! on Quorate and on etcd 3.7.3 and prints the measurements of both.
+//! on Quorate and on etcd and prints the measurements of both.
 
 mod audit;
 mod control;

@@ -157,7 +157,7 @@ fn of_release(version: Version) -> Option<(Code, String, String)> {
                 SERIES_MAX.major_minor()
             ),
             format!(
-                "use a newer Quorate, or downgrade the cluster to {}",
+                "use a newer Quorate, or downgrade the cluster to {0}: if it has a higher cluster version, run `etcdctl downgrade enable {0}` and wait for that storage version; then start etcd {0} on each member",
                 SERIES_MAX.major_minor()
             ),
         ),

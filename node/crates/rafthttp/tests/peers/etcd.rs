@@ -239,7 +239,8 @@ fn etcd_accepts_a_quorate_member() {
     let theirs = id_of("theirs");
     let our_id = id_of("ours");
     let versions = client.runtime.block_on(peer_client.version(&[etcd.url()])).unwrap();
-    assert_eq!(versions.server, "3.7.3");
+    let printed = Command::new(etcd.tools.join("etcd")).arg("--version").output().unwrap().stdout;
+    assert!(printed.starts_with(format!("etcd Version: {}\n", versions.server).as_bytes()));
 
     // Until this listener is served, etcd has no stream to this member, and messages are sent by
     // POST.

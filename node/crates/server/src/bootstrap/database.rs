@@ -16,6 +16,27 @@ use crate::config::{self, ANNOUNCED_VERSION, AuthToken, Config};
 /// How often the remaining time of long leases is checkpointed, if that is enabled.
 static LEASE_CHECKPOINT_SECONDS: Limit = Limit::new("server::LEASE_CHECKPOINT_SECONDS", 300);
 
+/// Refuses the directory of a newer etcd. To be called before any file is interpreted or changed:
+/// the other files have no version, and what is new in them would look like damage.
+pub(super) fn refuse_newer(disk: &Arc<dyn Disk>, config: &config::Storage) -> Result<(), Error> {
+    let db = config.database_path();
+    if !exists(disk, &db)? {
+        return Ok(());
+    }
+    let options = backend::Options { defer_check_bytes: 0, ..backend::Options::default() };
+    let backend = match Backend::open(disk.clone(), &db, options) {
+        Ok((backend, _, _)) => backend,
+        // It may be that of a sync, which a second attempt would not report.
+        Err(error @ backend::Error::Io { .. }) => return Err(error.into()),
+        // The restart reports damage and a running process, after those of the log.
+        Err(_) => return Ok(()),
+    };
+    match membership::store::check_not_newer(&backend.view()) {
+        Err(membership::Error::Newer(reason)) => Err(Error::Newer { db, reason }),
+        _ => Ok(()),
+    }
+}
+
 /// Opens the database at the start. The pages of a large one are not checked yet.
 pub(super) fn open_backend(
     disk: &Arc<dyn Disk>,

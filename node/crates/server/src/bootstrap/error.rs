@@ -65,6 +65,8 @@ pub enum Error {
         "--force-new-cluster: according to the log in {wal}, member {id} is not a member of the cluster: it was removed, or has never received the log. Use the disk of another member"
     )]
     NotListed { id: MemberId, wal: PathBuf },
+    #[error("cannot start on {db}: {reason}")]
+    Newer { db: PathBuf, reason: String },
     #[error("{damage}. The automatic repair has failed: {reason}")]
     NotRepaired { damage: String, reason: String },
     #[error(transparent)]

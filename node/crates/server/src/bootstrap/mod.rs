@@ -6,7 +6,7 @@
 //! ```text
 //! new      computed IDs      ┐
 //! join     IDs of the cluster┴▶ directories ▶ WAL (metadata, first entries) ▶ database
-//! restart  snapshot records of the WAL ▶ rename a received database, if necessary
+//! restart  version of the database ▶ snapshot records of the WAL ▶ rename a received database, if necessary
 //!          ▶ WAL after the last snapshot ▶ database ▶ index ▶ members, corrected by the log
 //! ```
 //!

@@ -13,7 +13,7 @@ use snap::Snapshotter;
 use wal::Wal;
 
 use crate::bootstrap::bootstrapped::{Bootstrapped, Source};
-use crate::bootstrap::database::{apply_config, exists, open_backend};
+use crate::bootstrap::database::{apply_config, exists, open_backend, refuse_newer};
 use crate::bootstrap::error::{Error, log_replacement, replacement};
 use crate::bootstrap::first_start::write_bootstrap;
 use crate::bootstrap::install_database::adopt_received_database;
@@ -25,6 +25,7 @@ pub(super) fn restart(
     config: &Config,
     may_be_removed: bool,
 ) -> Result<Bootstrapped, Error> {
+    refuse_newer(disk, &config.storage)?;
     let records = wal::valid_snapshots(disk.as_ref(), &config.storage.wal_dir())?;
     // The newest is not always the last one: etcd and earlier versions may write their own snapshot
     // after they have received a newer one.
@@ -79,6 +80,13 @@ pub(super) fn restart(
     }
     let last_index = on_disk.entries.last().map_or(last.index, |entry| entry.index);
     if last_index < applied {
+        if config.cluster.force_new_cluster {
+            tracing::error!(
+                adjusted_commit_index = applied,
+                last_wal_entry_index = last_index,
+                "adjusted commit index is ahead of the last WAL entry"
+            );
+        }
         return Err(Error::LogBehind {
             wal: config.storage.wal_dir(),
             last: last_index,

@@ -9,7 +9,7 @@ use api::leasepb::Lease;
 use api::mvccpb::Event;
 use backend::Bucket;
 use prost::Message as _;
-use replica::database::Database;
+use replica::database::{Database, check_storage_version};
 use replica::directory::NewDirectory;
 use replica::member::{Member, STREAM_TIMEOUT};
 use replica::watch::Watch;
@@ -74,6 +74,9 @@ impl Copy {
         directory: &NewDirectory,
         is_last: bool,
     ) -> Result<Copy, Interruption> {
+        check_storage_version(&source::status(member)?.storage_version).map_err(|error| {
+            Interruption::Fatal(error.context(format!("cannot mirror {}", member.endpoint)))
+        })?;
         let auth = source::auth(member)?;
         // The member has applied that status after this.
         member.revision()?;

@@ -213,3 +213,15 @@ fn a_child_is_not_promoted_if_its_stop_would_cost_the_quorum() {
     world.force = true;
     world.after(&Action::Start).assert_refuses("needed for the quorum");
 }
+
+#[test]
+fn nothing_is_removed_if_the_learner_could_not_join_for_the_versions() {
+    let mut world = World::of(3);
+    world.cluster.answers[0].version = Version::new(3, 8);
+    world.cluster.answers[1].version = Version::new(3, 7);
+    assert!(matches!(world.plan(), Ok(Action::Begin { .. })));
+    world.cluster.answers[1].is_downgrading = true;
+    world.assert_refuses("`etcdctl downgrade cancel`");
+    world.cluster.answers[1].version = Version::new(3, 8);
+    world.assert_refuses("`etcdctl downgrade enable 3.7`");
+}

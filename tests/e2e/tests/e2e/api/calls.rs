@@ -129,11 +129,13 @@ impl Call {
 
     pub(crate) fn mask(&self, response: &mut Response) {
         if self.racy {
-            for header in &mut response.headers {
-                *header = header.replace(
-                    "invalid downgrade target version",
-                    "cluster has a downgrade job in progress",
-                );
+            const LOWERED: &str = "invalid downgrade target version";
+            if response.headers.iter().any(|header| header.contains(LOWERED)) {
+                for header in &mut response.headers {
+                    *header = header
+                        .replace(LOWERED, "cluster has a downgrade job in progress")
+                        .replace("grpc-status: 3", "grpc-status: 9");
+                }
             }
             for (_, payload) in &mut response.messages {
                 let mut bytes = payload.to_vec();

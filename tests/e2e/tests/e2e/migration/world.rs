@@ -347,7 +347,8 @@ impl World {
             });
             if self.members[index].kind == Kind::Quorate {
                 step.assert_shows(&text);
-                assert!(text.contains("\"etcdserver\":\"3.7.3\""), "{text}");
+                let announced = crate::upstream::announced_by(&testkit::quorate());
+                assert!(text.contains(&format!("\"etcdserver\":\"{announced}\"")), "{text}");
             }
         }
     }

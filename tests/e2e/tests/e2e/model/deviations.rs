@@ -1,4 +1,4 @@
-//! Where etcd 3.7.3 and Quorate contradict etcd's documentation. Each deviation has a row in
+//! Where etcd 3.7 and Quorate contradict etcd's documentation. Each deviation has a row in
 //! docs/reference/known-differences*.md.
 
 use std::collections::BTreeSet;

@@ -17,6 +17,16 @@ impl Fake {
 
     /// Like [`Fake::start`], at a given URL.
     pub(crate) fn start_at(url: &str, members: &str, version: &str, now: &str) -> Fake {
+        Fake::serve(url, members, version, now, false)
+    }
+
+    /// Like [`Fake::start`], in a cluster whose downgrade is enabled.
+    pub(super) fn downgrading(members: &str, version: &str) -> Fake {
+        let url = format!("http://127.0.0.1:{}", testkit::ports::free());
+        Fake::serve(&url, members, version, "", true)
+    }
+
+    fn serve(url: &str, members: &str, version: &str, now: &str, is_downgrading: bool) -> Fake {
         let listener =
             TcpListener::bind(url.trim_start_matches("http://")).expect("the port is free");
         let url = url.to_owned();
@@ -24,7 +34,7 @@ impl Fake {
             ("/members ", members.replace("FAKE", &url)),
             ("/version ", version.to_owned()),
             ("/raft/probing ", format!(r#"{{"OK":true,"Now":"{now}"}}"#)),
-            ("/downgrade/enabled ", "false".to_owned()),
+            ("/downgrade/enabled ", is_downgrading.to_string()),
         ];
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {

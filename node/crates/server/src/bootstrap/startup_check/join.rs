@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use membership::newer::{self, SERIES_MAX};
 use membership::{Member as MemberInfo, Membership, Version, format_initial_cluster};
 use rafthttp::{ClusterId, PeerClient, Versions};
 use raftpb::MemberId;
@@ -14,7 +15,7 @@ use super::members::{
 };
 use super::old_members::{check_peer_version, is_old_cluster};
 use super::requests::{ClusterReport, TIME_LIMIT};
-use crate::config::{self, ANNOUNCED_CLUSTER_VERSION, MIN_CLUSTER_VERSION};
+use crate::config::{self, MIN_CLUSTER_VERSION};
 
 /// The pause between two requests to a cluster that has not decided its version yet.
 const VERSION_PAUSE: Duration = Duration::from_millis(200);
@@ -187,19 +188,24 @@ pub(super) async fn check_versions(
     }
 }
 
-/// Checks a cluster version as etcd's `allowedVersionRange` does. During a downgrade, it must be
-/// the next minor version.
+/// Checks a cluster version as etcd's `allowedVersionRange` does, but for one case: during a
+/// downgrade, etcd joins a cluster that still has the next minor version, and then stops at its log.
 fn check_version(url: &str, version: &Version, downgrade: bool) -> Result<(), Error> {
-    let ours = ANNOUNCED_CLUSTER_VERSION.parse::<Version>()?;
-    let (lowest, highest) = if downgrade {
-        let next = Version::new(ours.major, ours.minor + 1);
-        (next.clone(), next)
-    } else {
-        (MIN_CLUSTER_VERSION.parse::<Version>()?, ours)
-    };
-    if *version < lowest || *version > highest {
+    let lowest = MIN_CLUSTER_VERSION.parse::<Version>()?;
+    if *version < lowest || *version > SERIES_MAX {
+        let remedy = if *version < lowest {
+            "use a program of the cluster's version".to_owned()
+        } else {
+            // etcd changes the cluster version only while all members respond.
+            format!("remove this member from the cluster, then {}", newer::way_back(version))
+        };
         return Err(Error::Other(format!(
-            "incompatible with current running cluster: the cluster version of {url} is {version}, but this program supports {lowest} to {highest}: use a program of the cluster's version"
+            "incompatible with current running cluster: the cluster version of {url} is {version}, but this program supports {lowest} to {SERIES_MAX}: {remedy}"
+        )));
+    }
+    if downgrade {
+        return Err(Error::Other(format!(
+            "incompatible with current running cluster: a downgrade is enabled, during which no member can join {url}: run `etcdctl downgrade cancel`, and start this member again"
         )));
     }
     Ok(())
@@ -274,10 +280,10 @@ mod tests {
         assert!(matches!(refused, Err(Error::Bootstrapped(_))));
     }
 
-    /// Tests both ends of the range, and the only compatible version during a downgrade.
+    /// Tests both ends of the range, also during a downgrade.
     #[test]
     fn clusters_of_these_versions_are_compatible() {
-        let ours: Version = ANNOUNCED_CLUSTER_VERSION.parse().expect("our own");
+        let ours = SERIES_MAX;
         let minor = |minor| Version::new(ours.major, minor);
         let lowest: Version = MIN_CLUSTER_VERSION.parse().expect("our own");
         let too_old = Version::new(lowest.major - 1, 9);
@@ -286,9 +292,8 @@ mod tests {
             (lowest.clone(), false, true),
             (minor(ours.minor + 1), false, false),
             (too_old.clone(), false, false),
-            // During a downgrade a member runs the older program before the cluster version is
-            // lowered.
-            (minor(ours.minor + 1), true, true),
+            // The member would receive the log or the database of that version.
+            (minor(ours.minor + 1), true, false),
             (ours.clone(), true, false),
             (minor(ours.minor + 2), true, false),
             (too_old, true, false),
