@@ -14,7 +14,7 @@
 //! progress over HTTP, and writes its result to a file. Every command may be killed and run again.
 //!
 //! The commands are synchronous, because compression and the database are. One more thread drives
-//! the connections. `docs/internals/backup-format.md` specifies the objects.
+//! the connections. `README.md` specifies the objects.
 #![forbid(unsafe_code)]
 
 mod advice;

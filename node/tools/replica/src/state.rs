@@ -133,7 +133,7 @@ mod tests {
         }
     }
 
-    /// The number is stored in archives, and follows from `docs/internals/backup-format.md`.
+    /// The number is stored in archives, and follows from `node/tools/backup/README.md`.
     #[test]
     fn the_sum_is_that_of_the_format() {
         assert_eq!(state(&[kv("a", "bc"), kv("ab", "c")]).sum(), 0x723f_bb99_deec_b577);
