@@ -9,6 +9,7 @@
 
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, Write as _};
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::{
     DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
 };
@@ -24,6 +25,8 @@ pub(crate) struct Files {
     open: Option<Open>,
     /// That of the last file, which the next one gets.
     mode: Option<u32>,
+    /// A failed write may have left a part of a line in a file that must not be truncated.
+    is_torn: bool,
 }
 
 struct Open {
@@ -36,14 +39,19 @@ struct Open {
 
 impl Files {
     pub(crate) fn new(path: PathBuf, bytes_max: u64) -> Self {
-        Self { path, file_bytes_max: bytes_max / FILES_MAX as u64, open: None, mode: None }
+        let file_bytes_max = bytes_max / FILES_MAX as u64;
+        Self { path, file_bytes_max, open: None, mode: None, is_torn: false }
     }
 
     /// Appends whole lines. After an error the file has none of them, and is closed, so that its owner
     /// can free its space.
     pub(crate) fn append(&mut self, lines: &[u8], syncs: bool) -> io::Result<()> {
         let (mut open, bytes) = self.with_room(lines.len() as u64)?;
+        if self.is_torn {
+            open.file.write_all(b"\n")?;
+        }
         let mut written = open.file.write_all(lines);
+        self.is_torn = written.is_err() && !open.is_own;
         if syncs && open.can_sync {
             written = written.and_then(|()| open.file.sync_data());
         }
@@ -91,8 +99,12 @@ impl Files {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         let is_own = fs::symlink_metadata(&self.path).map_or(true, |found| found.is_file());
         let mut options = File::options();
-        let mut file =
-            options.read(is_own).append(true).create(true).mode(0o600).open(&self.path)?;
+        // Under systemd these are sockets, which cannot be opened by a path.
+        let mut file = match self.path.to_str() {
+            Some("/dev/stdout") => io::stdout().as_fd().try_clone_to_owned()?.into(),
+            Some("/dev/stderr") => io::stderr().as_fd().try_clone_to_owned()?.into(),
+            _ => options.read(is_own).append(true).create(true).mode(0o600).open(&self.path)?,
+        };
         if is_own {
             // Other errors mean that the file system has no locks.
             if let Err(TryLockError::WouldBlock) = file.try_lock() {
@@ -193,5 +205,19 @@ mod tests {
         let mut files = Files::new(link.clone(), 8);
         (0..3).for_each(|_| files.append(b"line\n", true).unwrap());
         assert_eq!(fs::read_to_string(link).unwrap().lines().count(), 3);
+    }
+
+    #[test]
+    fn after_a_failure_behind_a_link_the_next_line_continues_no_other() {
+        let dir = tempfile::tempdir().unwrap();
+        let link = dir.path().join("audit.log");
+        std::os::unix::fs::symlink("/dev/full", &link).unwrap();
+        let mut files = Files::new(link.clone(), 1 << 20);
+        files.append(b"line\n", false).unwrap_err();
+        fs::remove_file(&link).unwrap();
+        fs::write(dir.path().join("target"), "li").unwrap();
+        std::os::unix::fs::symlink("target", &link).unwrap();
+        files.append(b"line\n", false).unwrap();
+        assert_eq!(fs::read_to_string(link).unwrap(), "li\nline\n");
     }
 }

@@ -17,6 +17,9 @@ use crate::context::{CallInfo, Context};
 use crate::handled::Handled;
 use crate::status::Status;
 
+/// A cancelled change counts once more for each part of its request of this size, since it keeps it.
+const CHANGE_BYTES: usize = 4 << 10;
+
 /// A call while the audit log is on. If it is dropped before its end, the client has cancelled it.
 pub(crate) struct AuditedCall {
     context: Arc<Context>,
@@ -44,6 +47,7 @@ enum Stage {
 /// proposal. Otherwise a client could hide a deletion among calls that it cancels.
 pub(crate) struct Uncancelled<'a, T: 'static> {
     context: &'a Context,
+    request_bytes: usize,
     work: Option<BoxFuture<'static, T>>,
 }
 
@@ -84,14 +88,20 @@ impl AuditedCall {
     /// The last step before the handler.
     ///
     /// # Errors
-    /// With `--audit-on-failure=refuse`, the line about the start of the call is not on disk.
+    /// The user of the token is not known in time. Or, with `--audit-on-failure=refuse`, the line about
+    /// the start of the call is not on disk.
     pub(crate) async fn start(&mut self) -> Result<(), Status> {
         if let Some(id) = self.id.filter(|_| !self.subject.is_essential) {
             if self.user.is_none() && self.credentials.token().is_some() {
                 // This member may not have applied the login yet.
                 let context = &self.context;
-                let _ = Box::pin(context.member.identify(&context.raft_client, &self.credentials))
-                    .await;
+                let identify = context.member.identify(&context.raft_client, &self.credentials);
+                match Box::pin(identify).await {
+                    // The handler reports an invalid token in the form of its service.
+                    Ok(_) | Err(api::Error::InvalidAuthToken) => {}
+                    // The handler would try again, and could run for a user that no line names.
+                    Err(error) => return Err(error.into()),
+                }
                 self.user = context.member.user_of(&self.credentials);
             }
             if self.log().config.on_failure == OnFailure::Refuse {
@@ -117,12 +127,13 @@ impl AuditedCall {
     pub(crate) fn finish<R: Handled>(
         mut self: Box<Self>,
         context: &Context,
+        request_bytes: usize,
         handler: impl Future<Output = Result<R, Status>> + Send + 'static,
     ) -> Uncancelled<'_, Result<R, Status>> {
         let work = futures::FutureExt::inspect(handler, move |result| {
             self.end(result.as_ref().map(R::outcome));
         });
-        Uncancelled { context, work: Some(Box::pin(work)) }
+        Uncancelled { context, request_bytes, work: Some(Box::pin(work)) }
     }
 
     /// Logs the result, if the policy selects the call or the result is a denial.
@@ -132,7 +143,8 @@ impl AuditedCall {
         let Some(id) = self.id.or_else(|| is_denied.then(|| self.log().next_id())) else {
             return;
         };
-        if self.user.is_none() && self.id.is_none() {
+        // A member that was behind may have learned only now that authentication is enabled.
+        if self.user.is_none() {
             self.user = self.context.member.user_of(&self.credentials);
         }
         let ending = match result {
@@ -184,7 +196,9 @@ impl<T> Drop for Uncancelled<'_, T> {
     fn drop(&mut self) {
         if let Some(work) = self.work.take()
             && !std::thread::panicking()
-            && let Ok(permit) = self.context.shared.cancelled_changes.clone().try_acquire_owned()
+            && let Ok(count) = u32::try_from(1 + self.request_bytes / CHANGE_BYTES)
+            && let Ok(permit) =
+                self.context.shared.cancelled_changes.clone().try_acquire_many_owned(count)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             runtime.spawn(async move {
@@ -222,8 +236,10 @@ pub(crate) fn stream_failed(
 
 /// By the text, since the services Lock and Election drop the code.
 fn is_denial(status: &Status) -> bool {
-    use api::Error::{InvalidAuthToken, PermissionDenied, UserEmpty, UserNotFound};
-    [PermissionDenied, InvalidAuthToken, UserEmpty, UserNotFound]
+    use api::Error::{
+        AuthOldRevision, InvalidAuthToken, PermissionDenied, UserEmpty, UserNotFound,
+    };
+    [PermissionDenied, AuthOldRevision, InvalidAuthToken, UserEmpty, UserNotFound]
         .iter()
         .any(|error| error.text() == status.message)
 }

@@ -94,7 +94,7 @@ pub(crate) struct Connection {
     /// The common name of the client's certificate, which was verified; empty if it has none. `None`
     /// without `--client-cert-auth`.
     pub common_name: Option<Arc<str>>,
-    /// The same for the audit log, also without `--client-cert-auth`; `None` while that log is off.
+    /// The name of that certificate for the audit log, also without `--client-cert-auth`; `None` while that log is off.
     pub certificate: Option<Arc<str>>,
     pub activity: Weak<Activity>,
     pub footprint: Arc<Footprint>,

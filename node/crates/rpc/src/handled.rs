@@ -54,6 +54,12 @@ pub(crate) fn at_revision(header: &Option<pb::ResponseHeader>) -> Outcome<'stati
     Outcome { revision: header.as_ref().map_or(0, |header| header.revision), ..Outcome::default() }
 }
 
+/// The key of a lock ends with its lease.
+fn lease_of_lock(key: &[u8]) -> i64 {
+    let last = key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    i64::from_str_radix(&String::from_utf8_lossy(last), 16).unwrap_or(0)
+}
+
 macro_rules! messages {
     ($($($message:ty),+ => |$response:pat_param| $outcome:expr;)*) => {$($(
         impl Handled for $message {
@@ -81,6 +87,13 @@ messages! {
         member: response.member.as_ref().map_or(0, |member| member.id),
         ..at_revision(&response.header)
     };
+    // A request without a lease has got one.
+    v3lockpb::LockResponse =>
+        |response| Outcome { lease: lease_of_lock(&response.key), ..at_revision(&response.header) };
+    v3electionpb::CampaignResponse => |response| Outcome {
+        lease: response.leader.as_ref().map_or(0, |leader| leader.lease),
+        ..at_revision(&response.header)
+    };
 
     pb::PutResponse, pb::CompactionResponse, pb::LeaseRevokeResponse, pb::LeaseTimeToLiveResponse,
     pb::LeaseLeasesResponse, pb::MemberRemoveResponse, pb::MemberUpdateResponse,
@@ -92,7 +105,7 @@ messages! {
     pb::AuthUserGrantRoleResponse, pb::AuthUserRevokeRoleResponse, pb::AuthRoleAddResponse,
     pb::AuthRoleGetResponse, pb::AuthRoleListResponse, pb::AuthRoleDeleteResponse,
     pb::AuthRoleGrantPermissionResponse, pb::AuthRoleRevokePermissionResponse,
-    v3lockpb::LockResponse, v3lockpb::UnlockResponse, v3electionpb::CampaignResponse,
+    v3lockpb::UnlockResponse,
     v3electionpb::ProclaimResponse, v3electionpb::LeaderResponse, v3electionpb::ResignResponse =>
         |response| at_revision(&response.header);
 

@@ -91,9 +91,9 @@ where
     let span = call.span.child(|| (rules.span)(&request));
     let (message, digest) = match audited.take_if(|audited| audited.needs_result()) {
         Some(audited) => {
-            let finished =
-                audited.finish(context, handler(context.clone(), call.credentials, request));
-            finished.await?.into_message()
+            let bytes = request.encoded_len();
+            let work = handler(context.clone(), call.credentials, request);
+            audited.finish(context, bytes, work).await?.into_message()
         }
         None => {
             let result = handler(context.clone(), call.credentials, request).await;

@@ -126,7 +126,7 @@ pub async fn serve(
             let audit = context.member.audit.as_ref();
             let certificate = audit.and_then(|_| opened.stream.peer_certificate());
             let client = Connection {
-                certificate: certificate.map(|certificate| certificate.common_name().into()),
+                certificate: certificate.map(|certificate| certificate.name().into()),
                 remote: peer,
                 local,
                 is_tls: matches!(opened.stream, tls::Stream::Tls(_)),

@@ -29,9 +29,12 @@ impl PeerCertificate {
         self.0.is_valid_for(host)
     }
 
-    /// Empty if it has none.
-    pub fn common_name(&self) -> &str {
-        self.0.common_name()
+    /// Its common name, or else its first DNS name; empty if it has neither.
+    pub fn name(&self) -> &str {
+        match (self.0.common_name(), self.0.dns_names()) {
+            ("", [first, ..]) => first,
+            (name, _) => name,
+        }
     }
 
     /// When it expires, in seconds since 1970. `None` for a certificate like those of `--auto-tls`,

@@ -18,6 +18,8 @@ pub(crate) struct Entry {
     pub index: Option<u64>,
     pub revision: Option<i64>,
     pub lease: Option<String>,
+    /// Only in `AuditStarted`.
+    pub writes: Option<String>,
     #[serde(default)]
     pub ops: Vec<Operation>,
     /// The whole line.

@@ -24,12 +24,12 @@ struct Source {
 
 /// Searches the logs at these paths, with their rotated files.
 pub(crate) fn search<'a>(query: &'a Query, paths: &[PathBuf]) -> Result<Report<'a>> {
-    let sources = open(paths)?;
     let mut report = Report::new(query);
+    let sources = open(paths, &mut report)?;
     // The lines of calls whose result has not been read yet.
     let mut started: HashMap<(String, u64), Vec<Entry>> = HashMap::new();
     let mut periods: BTreeMap<String, (String, String)> = BTreeMap::new();
-    let mut running = HashSet::new();
+    let mut stops = HashMap::new();
     for source in &sources {
         let mut damaged = 0;
         source.read(|line| {
@@ -39,8 +39,11 @@ pub(crate) fn search<'a>(query: &'a Query, paths: &[PathBuf]) -> Result<Report<'
             };
             let period = periods.entry(entry.member.clone());
             period.or_insert_with(|| (entry.time.clone(), String::new())).1.clone_from(&entry.time);
-            if let Some(note) = gap(&entry, &mut running) {
+            if let Some(note) = gap(&entry, &mut stops) {
                 report.note(note);
+            }
+            if let Some(writes) = entry.writes.as_ref().filter(|writes| *writes != "all") {
+                report.note(format!("{}: has run with --audit-writes={writes}", entry.member));
             }
             let call = (entry.member.clone(), entry.id);
             if entry.result != "Started" {
@@ -69,20 +72,19 @@ pub(crate) fn search<'a>(query: &'a Query, paths: &[PathBuf]) -> Result<Report<'
     Ok(report)
 }
 
-/// The note for a line before which others are missing. `running` has the members whose last line
-/// is not that of a stop.
-fn gap(entry: &Entry, running: &mut HashSet<String>) -> Option<String> {
+/// The note for a line before which others are missing. `stops` has, for each member, the time of its
+/// last line if that is the line of a stop.
+fn gap(entry: &Entry, stops: &mut HashMap<String, Option<String>>) -> Option<String> {
     let Entry { member, time, .. } = entry;
-    if entry.method == "AuditStopped" {
-        running.remove(member);
-        return None;
-    }
-    let was_running = running.contains(member) || !running.insert(member.clone());
-    match entry.method.as_str() {
-        "AuditDropped" => Some(format!("{member}: lines were dropped before {time}")),
-        "AuditStarted" if was_running => Some(format!(
+    let stop = (entry.method == "AuditStopped").then(|| time.clone());
+    match (entry.method.as_str(), stops.insert(member.clone(), stop)) {
+        ("AuditDropped", _) => Some(format!("{member}: lines were dropped before {time}")),
+        ("AuditStarted", Some(None)) => Some(format!(
             "{member}: the last lines before the start at {time} may be missing, since it did not stop in order"
         )),
+        ("AuditStarted", Some(Some(stop))) => {
+            Some(format!("{member}: was stopped, or ran without the log, from {stop} to {time}"))
+        }
         _ => None,
     }
 }
@@ -93,33 +95,43 @@ fn add_calls_on_leases(query: &Query, sources: &[Source], report: &mut Report<'_
     if leases.is_empty() {
         return Ok(());
     }
-    // By lease and method. A result replaces the line of its start.
-    let mut latest: HashMap<(String, String), Entry> = HashMap::new();
+    // By lease and method.
+    let mut attaching: HashMap<(String, String), Entry> = HashMap::new();
+    // A start counts only without its result, so that a call that fails displaces no other.
+    let mut started: HashMap<(String, u64), Entry> = HashMap::new();
     for source in sources {
         source.read(|line| {
             let entry = line.contains("\"lease\":").then(|| Entry::parse(line)).flatten();
             let Some(entry) = entry else { return };
+            let call = (entry.member.clone(), entry.id);
+            if entry.result != "Started" {
+                started.remove(&call);
+            }
             let attached = entry.ops.iter().filter(|operation| query.has_key(operation));
-            let own = entry.lease.iter().filter(|_| entry.ops.is_empty());
+            let is_lock = attached.clone().any(|operation| operation.op == "lock");
+            let own = entry.lease.iter().filter(|_| entry.ops.is_empty() || is_lock);
             let mut named = attached.flat_map(|operation| &operation.lease).chain(own);
             let Some(lease) = named.find(|lease| leases.contains(*lease)) else { return };
             let key = (lease.clone(), entry.method.clone());
-            let known = latest.get(&key);
-            if entry.may_have_effect() {
-                if known.is_none_or(|known| known.time <= entry.time) {
-                    latest.insert(key, entry);
-                }
-            } else if known.is_some_and(|known| known.id == entry.id) {
-                latest.remove(&key);
+            if !entry.may_have_effect() {
+                return;
+            }
+            if entry.result == "Started" {
+                started.insert(call, entry);
+            } else if entry.ops.is_empty() || entry.result != "OK" {
+                // All of them, since a client can use the ID of a lease again.
+                report.add(entry);
+            } else if attaching.get(&key).is_none_or(|known| known.time <= entry.time) {
+                attaching.insert(key, entry);
             }
         })?;
     }
-    latest.into_values().for_each(|entry| report.add(entry));
+    attaching.into_values().chain(started.into_values()).for_each(|entry| report.add(entry));
     Ok(())
 }
 
 /// Opens the files of each log, the oldest first, and each file once.
-fn open(paths: &[PathBuf]) -> Result<Vec<Source>> {
+fn open(paths: &[PathBuf], report: &mut Report<'_>) -> Result<Vec<Source>> {
     let mut sources = Vec::new();
     let mut seen = HashSet::new();
     // A pattern of the shell names the rotated files too, but not in their order.
@@ -137,6 +149,11 @@ fn open(paths: &[PathBuf]) -> Result<Vec<Source>> {
         // Before the list, so that a rotation between the two hides no file.
         let current = (path.clone(), File::open(path));
         let rotated = audit::rotated_files(path).with_context(|| cannot(path))?;
+        for ((number, before), (next, _)) in rotated.iter().zip(rotated.iter().skip(1)) {
+            if next - number > 1 {
+                report.note(format!("the file after {} is missing", before.display()));
+            }
+        }
         let rotated = rotated.into_iter().map(|(_, path)| (path.clone(), File::open(path)));
         let is_removed = |file: &io::Result<File>| {
             file.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound)
@@ -205,5 +222,34 @@ mod tests {
         let mut joined = Report::new(&flags.query);
         (0..2).for_each(|_| joined.join(&search(&flags.query, &files).unwrap().finish(true)));
         assert_eq!(joined.finish(false), text);
+    }
+
+    #[test]
+    fn later_calls_on_a_lease_hide_no_revocation_and_periods_without_lines_are_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("audit.log");
+        let by = |user: &str| format!(r#","user":"{user}","lease":"7""#);
+        let started = |user: &str| by(user) + r#","effect":"unknown""#;
+        let end = r#","lease":"7","ops":[{"op":"delete","key":"k","deleted":1}]"#;
+        let older = [
+            line(1, 1, "LeaseRevoke", "Started", &started("ann")),
+            line(2, 2, "Applied.LeaseEnd", "OK", end),
+            line(3, 1, "LeaseRevoke", "OK", &by("ann")),
+            line(4, 3, "LeaseRevoke", "Started", &started("bob")),
+            line(5, 3, "LeaseRevoke", "NotFound", &by("bob")),
+            line(6, 4, "LeaseRevoke", "OK", &by("eve")),
+            line(7, 5, "AuditStopped", "OK", ""),
+        ];
+        std::fs::write(path.with_extension("log.1"), older.concat()).unwrap();
+        std::fs::write(path.with_extension("log.3"), "").unwrap();
+        std::fs::write(&path, line(8, 6, "AuditStarted", "OK", r#","writes":"/a""#)).unwrap();
+
+        let flags: Flags = cli::parse(&["--deleted", "--key=k", "f"].map(str::to_owned)).unwrap();
+        let text = search(&flags.query, &[path]).unwrap().finish(false);
+        assert!(text.contains("3 m LeaseRevoke OK lease=7 user=ann"), "{text}");
+        assert!(!text.contains("bob") && !text.contains("Started"), "{text}");
+        for note in ["from 7 to 8", "--audit-writes=/a", "log.1 is missing"] {
+            assert!(text.contains(note), "{note}: {text}");
+        }
     }
 }

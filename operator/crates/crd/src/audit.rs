@@ -15,7 +15,7 @@ use crate::values::{QuantityText, cel_no_quantity, cel_quantity};
         .reason(Reason::FieldValueInvalid)
 )]
 pub struct Audit {
-    /// Space for the log on each member's volume, such as 1Gi; at least 1Mi. Beyond it the oldest lines are removed.
+    /// Space for the log on each member's volume, such as 1Gi; at least 1Mi, and at most a quarter of the volume. Beyond it the oldest lines are removed.
     pub max_size: QuantityText,
 
     /// Prefixes of the keys whose changes are logged; \xNN stands for a byte, and the empty prefix for all keys. Default: all keys.

@@ -101,8 +101,8 @@ const MIGRATION_IS_OVER: &str = "has(oldSelf.status) && has(oldSelf.status.migra
     validation = Rule::new(format!("!has(self.options.quotaBackendBytes) || {} || {} || {}.compareTo({}) < 0", cel_no_quantity("self.options.quotaBackendBytes"), cel_no_quantity("self.storage.size"), cel_quantity("self.options.quotaBackendBytes"), cel_quantity("self.storage.size")))
         .message("options.quotaBackendBytes must be less than storage.size: the volume also holds the log, and a full volume stops a member before it reaches the quota")
         .reason(Reason::FieldValueInvalid),
-    validation = Rule::new(format!("!has(self.options.audit) || {} || {} || {}.compareTo({}) < 0", cel_no_quantity("self.options.audit.maxSize"), cel_no_quantity("self.storage.size"), cel_quantity("self.options.audit.maxSize"), cel_quantity("self.storage.size")))
-        .message("options.audit.maxSize must be less than storage.size: the audit log shares the volume with the data")
+    validation = Rule::new(format!("!has(self.options.audit) || {} || {} || 4.0 * {}.asApproximateFloat() <= {}.asApproximateFloat()", cel_no_quantity("self.options.audit.maxSize"), cel_no_quantity("self.storage.size"), cel_quantity("self.options.audit.maxSize"), cel_quantity("self.storage.size")))
+        .message("options.audit.maxSize must be at most a quarter of storage.size: the audit log shares the volume with the data, and any client can fill it")
         .reason(Reason::FieldValueInvalid),
     validation = Rule::new("!self.bootstrap.adopt || !has(self.bootstrap.restoreFrom)")
         .message("set either bootstrap.adopt or bootstrap.restoreFrom")

@@ -274,6 +274,15 @@ fn every_way_to_a_key_has_a_line() {
     post(member, "/v3/election/resign", &leader);
     line_with(&cluster, &[], &json!({"method": "Resign", "ops": deleted("e/7")}));
     line_with(&cluster, &["--key=/r/a"], &json!({"method": "Watch", "result": "OK"}));
+    let _invalid = open(
+        "/v3/watch",
+        &json!({"create_request": {"key": base64("/r/b"), "start_revision": -1}}),
+    );
+    line_with(&cluster, &["--key=/r/b"], &json!({"method": "Watch", "result": "InvalidArgument"}));
+    // A lock without a lease gets one.
+    post(member, "/v3/lock/lock", &json!({"name": base64("own")}));
+    let lock = line_with(&cluster, &["--key=own/1"], &json!({"method": "Lock", "result": "OK"}));
+    assert!(lock["lease"].is_string(), "{lock}");
 
     // Requests that reach no handler.
     post(member, "/v3/auth/user/add", &json!({"name": "a", "password": ["SECRET"]}));
@@ -344,6 +353,32 @@ fn a_line_has_the_certificate_also_where_it_names_no_user() {
     member.spawn();
     assert!(!member.wait_exit(SOON).success());
     assert!(member.log_text().contains("--audit-log-path: cannot write"), "{}", member.log_text());
+}
+
+#[test]
+fn the_denial_of_an_outdated_token_has_a_line() {
+    let Some(mut cluster) = prepare("audit_jwt", 1, &["--bcrypt-cost=4"]) else { return };
+    let key = cluster.dir().join("jwt.key");
+    fs::write(&key, "0123456789abcdef0123456789abcdef").expect("written");
+    let token = format!("jwt,priv-key={},sign-method=HS256", key.display());
+    cluster.members[0].set_flag("auth-token", &token);
+    cluster.start_all();
+    let anyone = cluster.etcdctl();
+    for user in ["root", "bob"] {
+        anyone.ok(&["user", "add", &format!("{user}:SECRET")]);
+        anyone.ok(&["user", "grant-role", user, "root"]);
+    }
+    anyone.ok(&["auth", "enable"]);
+    let member = &cluster.members[0];
+    let login =
+        post(member, "/v3/auth/authenticate", &json!({"name": "bob", "password": "SECRET"}));
+    let token = login.split("\"token\":\"").nth(1).and_then(|rest| rest.split('"').next());
+    let headers = format!("Host: localhost\r\nAuthorization: {}", token.expect(&login));
+    anyone.flag("--user", "root:SECRET").ok(&["user", "delete", "bob"]);
+    let body = json!({"key": base64("a")}).to_string();
+    http1_with(&member.endpoint(), "POST", "/v3/kv/range", &headers, body.as_bytes());
+    let error = "etcdserver: revision of auth store is old";
+    line_with(&cluster, &[], &json!({"method": "Range", "user": "bob", "error": error}));
 }
 
 /// Starts a member whose log is on a disk of its own, and fills that. Returns the file that fills it.

@@ -18,7 +18,7 @@ fn the_field_is_rolled_out_and_the_plugin_finds_a_deletion() {
         return;
     };
     let cluster = Cluster::create(world, "audit", &spec(3));
-    for (size, text) in [("1Ki", "at least 1Mi"), ("1Gi", "less than storage.size")] {
+    for (size, text) in [("1Ki", "at least 1Mi"), ("257Mi", "a quarter of storage.size")] {
         let mut wanted = spec(3);
         wanted["options"] = json!({"audit": {"maxSize": size}});
         let error = cluster.try_apply(&wanted).expect_err(size);

@@ -347,7 +347,7 @@ impl WatchHub {
         }
     }
 
-    pub(super) fn create(&self, stream: StreamKey, request: &pb::WatchCreateRequest) {
+    pub(super) fn create(&self, stream: StreamKey, request: &pb::WatchCreateRequest) -> bool {
         self.with(|hub, wakes| {
             let refusal = match (
                 Watched::from_request(&request.key, &request.range_end),
@@ -357,13 +357,14 @@ impl WatchHub {
                 (None, _) => Refusal::EmptyRange,
                 (Some(watched), _) => {
                     if hub.add_watcher(stream, request, watched, wakes) {
-                        return;
+                        return true;
                     }
                     Refusal::DuplicateId
                 }
             };
             hub.refuse(stream, &refusal, wakes);
-        });
+            false
+        })
     }
 
     pub(super) fn refuse(&self, stream: StreamKey, refusal: Refusal<'_>) {

@@ -101,8 +101,10 @@ impl WatchStream {
     /// rejected as compacted. An empty key means the smallest key. Watch ID 0 lets the server
     /// choose one. A watch ID in use and an empty range are rejected. If the start revision is not
     /// negative, the caller checks the permission first, see [`WatchStream::refuse`].
-    pub fn create(&self, request: &pb::WatchCreateRequest) {
-        self.hub().create(self.key, request);
+    ///
+    /// Returns whether the request was valid.
+    pub fn create(&self, request: &pb::WatchCreateRequest) -> bool {
+        self.hub().create(self.key, request)
     }
 
     /// Rejects a watch request without permission; `reason` is the text that etcd sends.

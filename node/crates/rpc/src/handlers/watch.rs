@@ -171,23 +171,30 @@ async fn create_audited(
     };
     let created = started.and_then(|()| create_within_limit(context, stream, create));
     if let Some(audited) = &mut audited {
-        audited.end(created.as_ref().map(|()| audit::Outcome::default()));
+        match &created {
+            Ok(true) => {
+                let revision = context.member.state.get().mvcc.revision();
+                audited.end(Ok(audit::Outcome { revision, ..Default::default() }));
+            }
+            Ok(false) => audited.end(Err(&Status::new(api::Code::InvalidArgument, ""))),
+            Err(status) => audited.end(Err(status)),
+        }
     }
     if let Err(status) = created {
         stream.refuse(&status.message);
     }
 }
 
+/// Returns whether the request was valid; the stream answers one that is not.
 fn create_within_limit(
     context: &Context,
     stream: &WatchStream,
     create: &pb::WatchCreateRequest,
-) -> Result<(), Status> {
+) -> Result<bool, Status> {
     let bytes = stream.all_watchers_bytes();
     let max = context.shared.memory.watchers_bytes_max();
     if bytes <= max {
-        stream.create(create);
-        return Ok(());
+        return Ok(stream.create(create));
     }
     context.shared.limits.count(Limit::Watchers);
     let text = format!(

@@ -278,7 +278,7 @@ fn refusals_change_neither_the_messages_nor_their_order() {
                 ..request("a", if id == 2 { "" } else { "z" }, 0)
             };
             match rng.below(24) {
-                0 | 1 => streams.iter().for_each(|stream| stream.create(&create)),
+                0 | 1 => assert_eq!(streams[0].create(&create), streams[1].create(&create)),
                 2 => streams.iter().for_each(|stream| stream.cancel(id)),
                 3 => streams.iter().for_each(|stream| stream.request_progress()),
                 4 => streams.iter().for_each(|stream| stream.progress_tick()),
