@@ -408,7 +408,7 @@ fn stop_reason(stop: &Stop) -> String {
             "{stop}: the member has been permanently removed from the cluster; its data directory can be removed"
         ),
         Stop::LostEntries { .. } => format!(
-            "{stop}. Replace this member by running `quorate repair --force` with its settings"
+            "{stop}. Replace this member by running `quorate repair --force` with its settings, unless this is an old copy of the directory of a member that runs elsewhere"
         ),
     }
 }

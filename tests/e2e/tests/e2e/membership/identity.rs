@@ -164,8 +164,16 @@ fn a_copied_data_directory_does_not_run_twice() {
     crate::start::copy_directory(&cluster.members[2].data_dir, &copy);
     cluster.members[3].start();
     wait_settled(&cluster);
-    cluster.members[2].spawn();
-    let log = log_of_failed_start(&mut cluster.members[2]);
+    // The old directory lacks the latest entry. A heartbeat that arrives first ends it for that reason.
+    let log = eventually("the detection of both processes", Duration::from_secs(60), || {
+        cluster.members[2].spawn();
+        let log = log_of_failed_start(&mut cluster.members[2]);
+        if log.contains("another process runs") {
+            return Ok(log);
+        }
+        assert!(log.contains("an old copy of the directory of a member"), "{log}");
+        Err(log)
+    });
     for text in [
         "another process runs as member",
         "an older process is still connected",
