@@ -52,7 +52,7 @@ impl Config {
         Config {
             member_id,
             cluster_id,
-            server_version: Version::new(3, 7, 3),
+            server_version: Version::new(3, 7, 5),
             min_cluster_version: Version::new(3, 0, 0),
             peer_urls,
             process: 0,

@@ -1,4 +1,4 @@
-//! Tests with a cluster of a Quorate transport and a member of etcd 3.7.3. There is no raft behind
+//! Tests with a cluster of a Quorate transport and a member of etcd. There is no raft behind
 //! the transport: the test responds as a follower, so that etcd becomes leader.
 
 use std::fs::File;
