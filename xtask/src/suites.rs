@@ -193,6 +193,7 @@ const API: Suite = Suite {
 /// Modules with the operator's tests: short variants in `make test-all`, all variants in `make more`
 /// and `make test-kube`.
 pub(crate) const OPERATOR_MODULES: &[&str] = &[
+    "audit::",
     "auth::",
     "backup::",
     "charts::",
