@@ -180,6 +180,21 @@ class Service(unittest.TestCase):
         install = "rpm --upgrade --nodeps --replacepkgs quorate-*.rpm"
         self.upgrade_and_remove(install, "rpm --erase quorate")
 
+    def test_the_archive_adds_it_to_the_distributions_etcd(self) -> None:
+        machine = Machine(self)
+        machine.upload(released("*-linux-amd64.tar.gz"))
+        machine.run("apt-get install --yes etcd-server etcd-client")
+        machine.run("systemctl start etcd; etcdctl put key kept")
+        machine.run(manual("Keep etcd", PAGE))
+        machine.run("""mkdir /srv/backups
+            printf 'QUORATE_BACKUP_%s\\n' STORE=/srv/backups DIRECTORY=one \\
+                >> /etc/quorate/backup.conf
+            systemctl enable --now quorate-backup""")
+        logs = "journalctl -n 20 -u quorate-backup >&2; exit 1"
+        listed = eventually(lambda: machine.run(f"{LIST} || {{ {logs}; }}"))
+        self.assertRegex(listed, "revision 2 .* verified")
+        self.assertEqual(machine.program(), "etcd")
+
     def upgrade_and_remove(self, install: str, remove: str) -> None:
         machine = Machine(self)
         machine.upload(released("*.x86_64.rpm"))

@@ -86,7 +86,7 @@ class Files(unittest.TestCase):
             self.assertEqual(folder.name, f"etcd-v{version}-linux-{architecture}")
             names = sorted(file.name for file in folder.iterdir())
             self.assertEqual(
-                names, sorted([*PROGRAMS, *DOCUMENTS, "completions", "man"])
+                names, sorted([*PROGRAMS, *DOCUMENTS, "backup", "completions", "man"])
             )
             self.assertIn("etcdctl/v3", (folder / "LICENSES-etcd").read_text())
             for crate in ["ring", "raft", "object_store"]:

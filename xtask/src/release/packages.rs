@@ -24,6 +24,8 @@ const MANUAL: [&str; 2] = ["docs/machines/standalone.md", "docs/machines/backup.
 const BACKUP_UNITS: [&str; 2] =
     ["backup/quorate-backup.service", "backup/quorate-backup-now.service"];
 
+const BACKUP_SETTINGS: &str = "backup/backup.conf";
+
 /// What the files of one architecture have in common.
 pub(super) struct Packer<'a> {
     pub(super) programs: &'a Programs,
@@ -64,6 +66,9 @@ impl Packer<'_> {
         }
         for page in &self.help.pages {
             tree.copy_into(&format!("{folder}/man/man1"), page)?;
+        }
+        for file in BACKUP_UNITS.into_iter().chain([BACKUP_SETTINGS]) {
+            tree.copy_into(&format!("{folder}/backup"), &packaging(file))?;
         }
         // Not a symbolic link: installers move single programs out of the folder.
         let quorate = tree.0.join(&folder).join("quorate");
@@ -162,7 +167,7 @@ impl Packer<'_> {
         for unit in BACKUP_UNITS {
             tree.copy_into("usr/lib/systemd/system", &packaging(unit))?;
         }
-        tree.copy_into("usr/share/quorate", &packaging("backup/backup.conf"))?;
+        tree.copy_into("usr/share/quorate", &packaging(BACKUP_SETTINGS))?;
         Ok(tree)
     }
 

@@ -5,7 +5,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use jiff::Timestamp;
 
 /// Parts of errors, and what the user can do. The first match counts.
@@ -151,6 +151,9 @@ pub(crate) const SAS_TOKEN: &str = "AZURE_STORAGE_SAS_TOKEN";
 /// Entries of a Secret that an error lists.
 const ENTRIES_MAX: usize = 5;
 
+/// A longer name of a file is not shown: a key of a service account has over 2000 bytes.
+const PATH_BYTES_MAX: usize = 1024;
+
 /// The protocol of a store.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Provider {
@@ -261,6 +264,10 @@ fn without_signatures(text: &str) -> String {
 
 /// Reads a file that the operator mounts from the Secret that `field` names.
 pub(crate) fn read_secret(file: &Path, what: &str, field: &str) -> Result<Vec<u8>> {
+    ensure!(
+        file.as_os_str().len() <= PATH_BYTES_MAX,
+        "expected the name of a file with {what}, found a long text; if that is the content, put it into a file"
+    );
     std::fs::read(file).map_err(|error| {
         let problem = format!("cannot read {what} {}: {error}", file.display());
         let (ErrorKind::NotFound, Some(name)) = (error.kind(), file.file_name()) else {

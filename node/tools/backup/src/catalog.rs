@@ -106,7 +106,7 @@ impl Catalog {
                     Some(backup) => Some(backup.manifest.clone()),
                     None => unless_foreign(read_unless_damaged(store, key, "delete it"))?,
                 };
-                if let Some(manifest) = manifest
+                if let Some(manifest) = manifest.map(|manifest| directory.with_own_key(manifest))
                     && manifest.cluster_id == cluster_id
                     && name_of(&manifest.key).as_ref() == Some(&name)
                 {

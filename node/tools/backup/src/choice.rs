@@ -27,11 +27,10 @@ pub(crate) fn choose<'a>(
         Some(Target::Revision(revision)) => backup.manifest.revision <= revision,
         Some(Target::Latest) | None => true,
     };
-    // Without a head, the segments may still reach a revision.
+    // Each cluster and history has its own revisions, so a number does not select one.
     let ends_before = |head: Option<&Head>| match target {
         Some(Target::Time(time)) => head.is_none_or(|head| head.time < time),
-        Some(Target::Revision(revision)) => head.is_some_and(|head| head.revision < revision),
-        Some(Target::Latest) | None => false,
+        Some(Target::Revision(_) | Target::Latest) | None => false,
     };
     let mut candidates = Vec::new();
     for catalog in catalogs {
@@ -96,10 +95,9 @@ mod tests {
         let two = [new, archived(&[(0, 10, DAYS[0])], 30, DAYS[1])];
         assert_eq!(chosen(&two, at("2027-01-01T12:00Z")), DAYS[0]);
         assert_eq!(chosen(&two, at("2027-01-03T12:00Z")), DAYS[2]);
-        assert_eq!(chosen(&two, Some(Target::Revision(12))), DAYS[0]);
         assert_eq!(choose(&two, Some(DAYS[0]), None).unwrap().name, DAYS[0]);
         let rolled_back = [Catalog::example(&[(1, 1, DAYS[1]), (0, 10, DAYS[0])])];
-        for target in [None, Some(Target::Latest)] {
+        for target in [None, Some(Target::Latest), Some(Target::Revision(12))] {
             assert!(chosen(&two, target).contains("choose with --backup"));
             assert!(chosen(&rolled_back, target).contains("choose with --backup"));
         }

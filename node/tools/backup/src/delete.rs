@@ -35,21 +35,30 @@ pub(crate) struct Flags {
 
 pub(crate) fn run(flags: &Flags) -> Result<String> {
     let store = Store::open(&flags.store)?;
-    let count = delete(&store, &flags.directory, &flags.name, flags.abandoned)?;
-    Ok(format!("deleted the snapshot {} and {count} objects of the archive", flags.name))
+    let Flags { directory, name, abandoned, .. } = flags;
+    let (was_found, count) = delete(&store, directory, name, *abandoned)?;
+    // No error, since the operator repeats a deletion whose result it has missed.
+    let snapshot = if was_found {
+        format!("deleted the snapshot {name}")
+    } else {
+        format!("found no snapshot {name} in {}", directory.as_str())
+    };
+    Ok(format!("{snapshot}, and deleted {count} objects of the archive"))
 }
 
-/// Returns the number of deleted objects of the archive.
+/// Returns whether the snapshot existed, and the number of deleted objects of the archive.
 pub(crate) fn delete(
     store: &Store,
     base: &Directory,
     name: &str,
     abandoned: bool,
-) -> Result<usize> {
+) -> Result<(bool, usize)> {
     let mut histories = History::all(store, base)?.into_iter();
+    let mut was_found = false;
     let mut count = 0;
     while let Some(History { directory, .. }) = histories.next() {
         let (manifests, snapshots) = directory.attempts(store, name)?;
+        was_found |= !manifests.is_empty() || !snapshots.is_empty();
         // A manifest goes first, because it promises a complete snapshot.
         store.delete(manifests)?;
         store.delete(snapshots)?;
@@ -61,7 +70,7 @@ pub(crate) fn delete(
         count += unneeded.len();
         store.delete(unneeded)?;
     }
-    Ok(count)
+    Ok((was_found, count))
 }
 
 /// A Pod may start long after its creation, when a schedule uses the directory again.

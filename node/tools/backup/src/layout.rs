@@ -153,11 +153,18 @@ impl Directory {
         let sizes: BTreeMap<String, u64> = objects.into_iter().collect();
         let advice = "delete it, otherwise no revisions of the archive are deleted";
         let with_state = |manifest: Manifest| {
+            let manifest = self.with_own_key(manifest);
             let is_complete = sizes.get(&manifest.key) == Some(&manifest.size_bytes);
             (manifest, is_complete)
         };
         let keys = sizes.keys().filter(|key| key.ends_with(".json"));
         keys.map(|key| Ok(read_unless_damaged(store, key, advice)?.map(with_state))).collect()
+    }
+
+    /// A manifest names the directory to which it was written, which may have been copied since.
+    pub(crate) fn with_own_key(&self, manifest: Manifest) -> Manifest {
+        let file = manifest.key.rsplit('/').next().unwrap_or_default();
+        Manifest { key: format!("{}/{file}", self.snapshots()), ..manifest }
     }
 
     /// The revisions and keys of all segments, in order. Segments overlap if an archiver was killed

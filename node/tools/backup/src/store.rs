@@ -382,7 +382,9 @@ impl<R: Read> Parts<R> {
             Ok(upload) => upload,
             Err(error) => return Ok(Err(error)),
         };
-        let result = self.upload_parts(upload.as_mut(), first);
+        let sent = self.upload_parts(upload.as_mut(), first);
+        let complete = |()| complete(objects, upload.as_mut(), path, self.read_bytes);
+        let result = sent.map(|sent| sent.and_then(complete));
         if !matches!(result, Ok(Ok(_)))
             && let Err(error) = wait(upload.abort())
         {
@@ -397,7 +399,7 @@ impl<R: Read> Parts<R> {
         &mut self,
         upload: &mut dyn MultipartUpload,
         first: Bytes,
-    ) -> Result<Result<PutResult, Error>> {
+    ) -> Result<Result<(), Error>> {
         let mut sent = wait(upload.put_part(first.into()));
         let mut part = if sent.is_ok() { self.read()? } else { Bytes::new() };
         while sent.is_ok() && !part.is_empty() {
@@ -406,8 +408,24 @@ impl<R: Read> Parts<R> {
             sent = wait(sending)?;
             part = next?;
         }
-        Ok(sent.and_then(|()| wait(upload.complete())))
+        Ok(sent)
     }
+}
+
+/// The library repeats a completion whose response was lost. The store rejects that, although it
+/// has the object.
+fn complete(
+    objects: &dyn ObjectStore,
+    upload: &mut dyn MultipartUpload,
+    path: &Path,
+    bytes: u64,
+) -> Result<PutResult, Error> {
+    wait(upload.complete()).or_else(|error| match wait(objects.head(path)) {
+        Ok(ObjectMeta { size, e_tag, version, .. }) if size == bytes => {
+            Ok(PutResult { e_tag, version, extensions: Default::default() })
+        }
+        _ => Err(error),
+    })
 }
 
 fn demands_checksum(error: &Error) -> bool {

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 
 use crate::head;
 use crate::history::Point;
-use crate::layout::{Directory, Head, Manifest};
+use crate::layout::{Directory, Head, Manifest, Segment};
 use crate::replay::{Replay, UNCERTAINTY_US_MAX, check_cluster};
 use crate::signed::NotAuthentic;
 use crate::store::Store;
@@ -59,6 +59,7 @@ pub(crate) fn plan(store: &Store, key: &str, target: Target) -> Result<Replay> {
             if time > head.time {
                 return Err(archive.too_late(time, &head));
             }
+            archive.check_clock(time)?;
             (end.max(head.revision), Some(time), time, Some(head))
         }
     };
@@ -139,6 +140,22 @@ format!("{NO_ARCHIVE} ({lost})")
             head.time
         );
         Ok(head)
+    }
+
+    /// The time of a snapshot is that of the machine that has saved it, whose clock may be behind.
+    fn check_clock(&self, time: Timestamp) -> Result<()> {
+        let revision = self.manifest.revision;
+        let mut segments = self.directory.segments(self.store)?.into_iter();
+        let found = segments.rfind(|(revisions, _)| *revisions.start() <= revision);
+        // The restore does not need this segment, so it may be damaged.
+        let segment = found.and_then(|(_, key)| Segment::read(self.store, &key).ok());
+        let after_us = segment.map_or(i64::MIN, |segment| segment.after_us);
+        ensure!(
+            after_us.saturating_sub(time.as_microsecond()) <= UNCERTAINTY_US_MAX,
+            "the snapshot has the time {}, but its revision {revision} was made after {time}, so a clock was wrong; use a backup with a lower revision",
+            self.manifest.time
+        );
+        Ok(())
     }
 
     /// If the store cannot be read, there may be one.

@@ -15,10 +15,11 @@ const PREFIX: &str = "QUORATE_BACKUP_";
 const COMMANDS: [&str; 3] = ["schedule", "list", "restore"];
 
 /// The operator's fields that the errors of a store name, and what takes their place.
-const FIELDS: [(&str, &str); 8] = [
+const FIELDS: [(&str, &str); 9] = [
     ("store.endpoint", "QUORATE_BACKUP_STORE_ENDPOINT"),
     ("store.bucket", "QUORATE_BACKUP_STORE"),
     ("store.account", "QUORATE_BACKUP_STORE"),
+    ("store.container", "QUORATE_BACKUP_STORE"),
     ("store.region", "QUORATE_BACKUP_S3_REGION"),
     ("store.pathStyle", "QUORATE_BACKUP_S3_PATH_STYLE"),
     ("store.caSecretName", "QUORATE_BACKUP_STORE_CA_FILE"),

@@ -91,12 +91,21 @@ impl<'a> Endpoints<'a> {
 
     /// Connects to a member that has applied all acknowledged writes.
     pub fn connect(&mut self) -> Result<Member> {
+        self.open(self.flags.cluster_id.as_deref())
+    }
+
+    /// Like [`Endpoints::connect`], but skips the members of other clusters.
+    pub fn connect_to(&mut self, cluster_id: &str) -> Result<Member> {
+        self.open(Some(cluster_id))
+    }
+
+    fn open(&mut self, cluster_id: Option<&str>) -> Result<Member> {
         let target = self.flags.target()?;
         let mut failures = Vec::new();
         for _ in &target.endpoints {
             let endpoint = &target.endpoints[self.next];
             self.next = (self.next + 1) % target.endpoints.len();
-            let opened = Member::open(endpoint, target, self.flags.cluster_id.as_deref());
+            let opened = Member::open(endpoint, target, cluster_id);
             let failure = match wait(opened) {
                 Ok(member) => return Ok(member),
                 Err(error) => Failure::new(endpoint, &error),

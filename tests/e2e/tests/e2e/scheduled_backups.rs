@@ -70,6 +70,32 @@ fn takes_over_and_restores(kind: Kind) {
     let restore = ["restore", &name, &elsewhere, &peer_urls, "--latest"];
     site.fails(&restore, 1, "choose with --backup");
     assert!(site.ok(&[&restore[..], &["--backup", &old[1]]].concat()).contains("\"revision\":3"));
+
+    // A renamed directory, whose manifests name the old one.
+    drop(second);
+    fs::rename(site.path("store/orders"), site.path("store/moved")).unwrap();
+    site.set("DIRECTORY", "moved");
+    let elsewhere = format!("--data-dir={}", site.path("third").display());
+    let restore = ["restore", &name, &elsewhere, &peer_urls, "--latest", "--backup", &old[1]];
+    assert!(site.ok(&restore).contains("\"revision\":3"));
+}
+
+#[test]
+fn a_backup_from_a_clock_that_is_behind_does_not_pass_for_an_earlier_state() {
+    let Some(cluster) = start(Kind::Quorate) else { return };
+    let mut site = Site::new(&cluster);
+    site.set("ARCHIVE", "true");
+    let service = site.service("a");
+    service.await_log("the backup is complete");
+    cluster.etcdctl().ok(&["put", "key", "later"]);
+    site.await_archive(2);
+    drop(service);
+    site.ok(&["schedule", "--now"]);
+    site.set_time_of_backups("2020-06-01T00:00:00Z");
+    let [name, _, peer_urls, _] = cluster.members[0].restore_flags("");
+    let data_dir = format!("--data-dir={}", site.path("restored").display());
+    let restore = ["restore", &name, &data_dir, &peer_urls, "--time=2020-06-02T00:00:00Z"];
+    site.fails(&restore, 1, "a clock was wrong");
 }
 
 #[test]
@@ -80,11 +106,7 @@ fn missed_times_cause_one_backup_and_a_machine_that_fails_yields() {
     site.set("RETENTION_COUNT", "1");
     site.ok(&["schedule", "--now"]);
     let snapshots = site.cluster_dir().join("snapshots");
-    let mut files = files(&snapshots).into_iter();
-    let file = files.find(|file| file.extension().unwrap() == "json").unwrap();
-    let mut manifest: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
-    manifest["time"] = "2020-06-01T00:00:00Z".into();
-    fs::write(&file, manifest.to_string()).unwrap();
+    site.set_time_of_backups("2020-06-01T00:00:00Z");
     let old = site.backups();
     let abandoned = "scheduled-20200101-000000-0123abcd.0123abcd.db.gz";
     let left = [abandoned.to_owned(), format!("{abandoned}#1")];
@@ -106,6 +128,7 @@ fn missed_times_cause_one_backup_and_a_machine_that_fails_yields() {
     let working = site.service("b");
     working.await_log("the backup is complete");
     broken.await_metric("last_success_timestamp_seconds", |time| time > 1_590_969_600.0);
+    broken.await_metric("failing", |failing| failing == 0.0);
     assert_eq!(working.log.text().matches("starting a backup").count(), 1);
     let new = site.backups();
     assert!(new.len() == 1 && new != old, "{new:?}");
@@ -139,6 +162,29 @@ fn an_invalid_setting_is_named_and_prevents_a_restart() {
     site.set("STORE", "s3://backups");
     site.set("S3_ENDPOINT", "http://not a host");
     site.fails(&["list"], 1, "check QUORATE_BACKUP_STORE_ENDPOINT");
+}
+
+#[test]
+fn a_secret_in_the_wrong_setting_is_not_printed() {
+    let dir = tempfile::tempdir().unwrap();
+    let connection = "DefaultEndpointsProtocol=https;AccountName=a;AccountKey=hidden";
+    let key = "hidden ".repeat(300);
+    for (store, name, value, expected) in [
+        (connection, "UNUSED", "", "not a connection string"),
+        ("az://a/c", "QUORATE_BACKUP_STORE_ENDPOINT", connection, "expected an HTTP URL"),
+        ("az://a/c", "AZURE_STORAGE_CONNECTION_STRING", connection, "is not supported"),
+        ("gs://b", "GOOGLE_APPLICATION_CREDENTIALS", &key, "put it into a file"),
+    ] {
+        let mut site = Site::at(dir.path(), "http://127.0.0.1:1");
+        site.set("STORE", store);
+        site.set("STORE_ENDPOINT", "http://127.0.0.1:1");
+        site.set("STORE_RETRIES", "0");
+        let mut command = site.command(&["list"]);
+        command.env("AZURE_MSI_ENDPOINT", "http://127.0.0.1:1");
+        command.env("GCE_METADATA_HOST", "127.0.0.1:1").env("GCE_METADATA_IP", "127.0.0.1:1");
+        let errors = String::from_utf8(command.env(name, value).output().unwrap().stderr).unwrap();
+        assert!(errors.contains(expected) && !errors.contains("hidden"), "{errors}");
+    }
 }
 
 fn start(kind: Kind) -> Option<Cluster> {
@@ -235,6 +281,16 @@ impl Site {
     /// The directory of the only cluster.
     fn cluster_dir(&self) -> PathBuf {
         files(&self.path("store/orders")).remove(0)
+    }
+
+    /// Only without encryption, with which the manifests are authenticated.
+    fn set_time_of_backups(&self, time: &str) {
+        let files = files(&self.cluster_dir().join("snapshots")).into_iter();
+        for file in files.filter(|file| file.extension().unwrap() == "json") {
+            let mut manifest: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+            manifest["time"] = time.into();
+            fs::write(&file, manifest.to_string()).unwrap();
+        }
     }
 
     fn head(&self) -> Value {

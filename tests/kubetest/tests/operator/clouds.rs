@@ -178,7 +178,11 @@ fn a_large_snapshot_is_uploaded_in_parts() {
         tool.assert_same_data(&tool.restore(&manifest, &[]));
     };
     assert_restored(&tool);
-    tool.use_gcs(&Gcs::start());
+    let gcs = Gcs::start();
+    tool.use_gcs(&gcs);
+    assert_restored(&tool);
+    // The response to the completion is lost.
+    gcs.limit(1000, Throttling::OneIn(7));
     assert_restored(&tool);
 }
 

@@ -1,6 +1,6 @@
 //! One backup of the service, and then its retention.
 //!
-//! Nothing is deleted at any other time, so a backup that was just verified always remains.
+//! No good backup is deleted at any other time, so a backup that was just verified always remains.
 
 use anyhow::{Context as _, Result, ensure};
 use jiff::{SignedDuration, Timestamp};
@@ -10,10 +10,10 @@ use super::plan::Rules;
 use crate::catalog::{self, Catalog};
 use crate::delete::delete;
 use crate::history::History;
-use crate::layout::backup_of;
+use crate::layout::{Directory, backup_of};
 use crate::progress::Progress;
-use crate::save;
 use crate::store::Store;
+use crate::{one_line, save};
 
 /// An upload without a manifest is deleted after this time. Until then, another machine may still
 /// be verifying it.
@@ -30,6 +30,10 @@ pub(super) fn run(
     let before = Catalog::read(&store, &base, cluster_id, None)?;
     check_key(&before, &store)?;
     let directory = base.child(cluster_id);
+    // First, since failed attempts may have filled the store.
+    if let Err(error) = delete_unverified(&store, &directory, &before, progress) {
+        progress.step(format!("cannot delete the uploads of failed backups: {}", one_line(&error)));
+    }
     let name = catalog::new_name(Timestamp::now())?;
     let save = save::Flags { directory, name, scratch_dir, member, store: store_flags };
     save::run(&save, progress)?;
@@ -63,18 +67,30 @@ fn apply_retention(
     catalog: &Catalog,
     progress: &Progress,
 ) -> Result<()> {
+    let expired = rules.expired(catalog, Timestamp::now()).into_iter().map(|backup| &backup.name);
+    // In an idle cluster, a backup from a clock that was ahead sorts before the new one.
+    for name in expired.filter(|name| **name != saved.name) {
+        progress.step(format!("deleting {name}"));
+        delete(store, &saved.directory, name, false)?;
+    }
+    Ok(())
+}
+
+fn delete_unverified(
+    store: &Store,
+    directory: &Directory,
+    catalog: &Catalog,
+    progress: &Progress,
+) -> Result<()> {
     let now = Timestamp::now();
     let is_left = |name: &str| {
         catalog::time_in(name).is_some_and(|time| now.duration_since(time) > UNVERIFIED_AGE_MAX)
     };
-    let expired = rules.expired(catalog, now).into_iter().map(|backup| &backup.name);
-    let unverified = catalog.unverified.iter().filter(|name| is_left(name));
-    // In an idle cluster, a backup from a clock that was ahead sorts before the new one.
-    for name in expired.chain(unverified).filter(|name| **name != saved.name) {
+    for name in catalog.unverified.iter().filter(|name| is_left(name)) {
         progress.step(format!("deleting {name}"));
-        delete(store, &saved.directory, name, false)?;
+        delete(store, directory, name, false)?;
     }
-    for history in History::all(store, &saved.directory)? {
+    for history in History::all(store, directory)? {
         let snapshots = history.directory.snapshots();
         store.delete_unfinished(&snapshots, |file| backup_of(file).is_some_and(is_left));
     }

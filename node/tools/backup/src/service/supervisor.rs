@@ -37,12 +37,13 @@ const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 pub(super) fn run(flags: &Flags, rules: &Rules, listen: Option<SocketAddr>) -> Result<String> {
     let machine = flags.machine.clone().map_or_else(|| std::fs::read_to_string(HOST_NAME), Ok);
     let machine = machine.context("cannot read the host name; set --machine")?;
-    let gauges = Arc::new(Mutex::new(Gauges::default()));
+    let gauges =
+        Arc::new(Mutex::new(Gauges { observed: Some(Instant::now()), ..Gauges::default() }));
     if let Some(address) = listen {
         let gauges = gauges.clone();
         http::serve(address, gauges::CONTENT_TYPE, move || gauges.lock().text())?;
     }
-    let service = Service {
+    let mut service = Service {
         flags,
         rules,
         machine: machine.trim(),
@@ -56,10 +57,15 @@ pub(super) fn run(flags: &Flags, rules: &Rules, listen: Option<SocketAddr>) -> R
         let result = service.turn(&mut endpoints, &mut cluster);
         let mut current = cluster.as_ref().map(Cluster::gauges).unwrap_or_default();
         current.is_failing |= result.is_err();
+        current.observed = Some(Instant::now());
         *gauges.lock() = current;
         if let Err(error) = result {
             service.log.step(format!("error: {}", variables::with_their_names(one_line(&error))));
             std::thread::sleep(flags.interval() * SHORT_PERIOD);
+            // The file of the credentials may have been replaced.
+            if let Ok(store) = Store::open(&flags.store) {
+                service.store = store;
+            }
         }
         std::thread::sleep(TURN.min(flags.interval()));
     }
@@ -130,7 +136,9 @@ impl Service<'_> {
         if let Some(cluster) = known.take_if(is_current) {
             return Ok(known.insert(cluster));
         }
-        let member = endpoints.connect()?;
+        // A member that was started without its data may serve a cluster of its own.
+        let same = known.as_ref().and_then(|cluster| endpoints.connect_to(&cluster.id).ok());
+        let member = same.map_or_else(|| endpoints.connect(), Ok)?;
         let same = known.take().filter(|cluster| cluster.id == member.cluster_id);
         let cluster = known.insert(same.unwrap_or_else(|| self.new_cluster(&member.cluster_id)));
         cluster.member = Some(member);
@@ -159,6 +167,11 @@ impl Service<'_> {
     fn read_catalog(&self, cluster: &mut Cluster) -> Result<()> {
         let base = &self.flags.directory;
         cluster.catalog = Catalog::read(&self.store, base, &cluster.id, Some(&cluster.catalog))?;
+        // A backup of any machine has succeeded only if its retention has run too.
+        let now = Timestamp::now();
+        let is_settled = self.rules.due(&cluster.catalog, now).is_none()
+            && self.rules.expired(&cluster.catalog, now).is_empty();
+        cluster.failed = cluster.failed.filter(|_| !is_settled);
         cluster.catalog_due = Instant::now() + self.long_period();
         let has_started = |since: Instant| since.elapsed() >= ARCHIVER_START.unsigned_abs();
         cluster.is_archive_behind = self.flags.archive
@@ -254,7 +267,6 @@ impl Cluster {
     fn stand_by(&mut self) {
         self.active_since = None;
         self.archiver = None;
-        self.failed = self.failed.filter(|_| self.waits_for_retry());
     }
 
     fn waits_for_retry(&self) -> bool {
@@ -267,7 +279,8 @@ impl Cluster {
             last_success: plan::last_success(&self.catalog, Timestamp::now()),
             archive_end: self.catalog.last_head().map(|head| head.time),
             is_active,
-            is_failing: is_active && (self.failed.is_some() || self.is_archive_behind),
+            is_failing: self.failed.is_some() || is_active && self.is_archive_behind,
+            observed: None,
         }
     }
 }

@@ -19,6 +19,10 @@ use crate::advice::{Provider, SAS_TOKEN, entries_of_secret, read_secret};
 const ACCOUNT_KEY: &str = "AZURE_STORAGE_ACCOUNT_KEY";
 const SECRET_FIELD: &str = "store.azure.credentialsSecretName";
 
+/// The credentials of Azure's own tools, which must not select the identity of the machine.
+const UNSUPPORTED: [&str; 3] =
+    ["AZURE_STORAGE_KEY", "AZURE_STORAGE_CONNECTION_STRING", "AZURE_CLIENT_SECRET"];
+
 /// It has no `Debug`, because it holds secrets.
 pub(super) enum Credentials {
     AccountKey(String),
@@ -86,8 +90,10 @@ impl Credentials {
                 Ok(Some(Self::AccountKey(key)))
             }
             (None, Some(token)) => {
+                // The command `az` prints it in quotes.
+                let token = token.trim_matches('"');
                 // The portal also offers the token as a part of a URL.
-                let query = token.split_once('?').map_or(&*token, |(_, query)| query);
+                let query = token.split_once('?').map_or(token, |(_, query)| query);
                 let parameters = split_sas(query).unwrap_or_default();
                 let has = |wanted| parameters.iter().any(|(name, _)| name == wanted);
                 ensure!(
@@ -104,6 +110,11 @@ impl Credentials {
     fn identity() -> Result<Self> {
         let client_id = variable("AZURE_CLIENT_ID");
         let Some(token_file) = variable("AZURE_FEDERATED_TOKEN_FILE") else {
+            if let Some(name) = UNSUPPORTED.into_iter().find(|name| variable(name).is_some()) {
+                bail!(
+                    "{name} is not supported; set {ACCOUNT_KEY} or {SAS_TOKEN}, or remove it for the identity of the machine"
+                );
+            }
             return Ok(Self::Managed { client_id });
         };
         let client_id = client_id.with_context(|| {
@@ -188,6 +199,7 @@ mod tests {
             ("sv=1&se=2027-01-02T03%3A04%3A05Z&sig=a%2B%3D", Some("2027-01-02T03:04:05Z")),
             ("?se=2027-01-02T03:04Z&sv=1&sig=a", Some("2027-01-02T03:04:00Z")),
             ("https://a.example/c?sv=1&sig=a&se=2027-01-02", Some("2027-01-02T00:00:00Z")),
+            ("\"sv=1&sig=a&se=2027-01-02\"", Some("2027-01-02T00:00:00Z")),
             ("sv=1&si=policy&sig=a", None),
         ] {
             let found = token(text).unwrap().unwrap().expiry().map(|time| time.to_string());

@@ -17,6 +17,7 @@ pub(super) enum Location<'a> {
 
 impl<'a> Location<'a> {
     pub(super) fn parse(text: &'a str) -> Result<Self> {
+        ensure!(!text.contains("AccountKey="), "{FORMS}, not a connection string");
         let Some((scheme, rest)) = text.split_once("://") else {
             return Ok(Self::Directory(text));
         };
@@ -37,9 +38,9 @@ pub(super) fn is_name(text: &str) -> bool {
         && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter))
 }
 
-/// A URL for a message: its query may be a SAS token.
+/// A URL for a message: its query may be a SAS token, and it may be a connection string with a key.
 pub(super) fn without_query(url: &str) -> &str {
-    url.split_once('?').map_or(url, |(rest, _)| rest)
+    url.split_once(['?', '=']).map_or(url, |(rest, _)| rest)
 }
 
 /// Checks a URL to which paths are appended. `setting` is where the user has written it.

@@ -108,7 +108,7 @@ impl Bucket {
                 response(200, &[], element("InitiateMultipartUploadResult", &id).as_bytes())
             }
             ("GET", _) if key.is_empty() => self.list(&query),
-            ("GET", _) => self.read(key, request.header("range")),
+            ("GET" | "HEAD", _) => self.read(key, request.header("range")),
             ("PUT", _) => self.write(key, request.body, ""),
             ("DELETE", _) if self.objects.remove(key).is_some() => response(204, &[], b""),
             ("DELETE", _) => error(404, "NoSuchKey", "The key does not exist."),
@@ -161,7 +161,12 @@ impl Bucket {
             return error(400, "EntityTooSmall", "A part is too small.");
         }
         let result = element("CompleteMultipartUploadResult", "<ETag>\"1\"</ETag>");
-        self.write(key, parts.into_values().collect::<Vec<_>>().concat(), &result)
+        let written = self.write(key, parts.into_values().collect::<Vec<_>>().concat(), &result);
+        match self.throttling {
+            Throttling::None => written,
+            // The client repeats the request, and finds the upload gone.
+            Throttling::OneIn(_) => error(503, "ServiceUnavailable", "The response is lost."),
+        }
     }
 
     fn list(&self, query: &BTreeMap<String, String>) -> Vec<u8> {
