@@ -1,4 +1,4 @@
-# The cases of etcd's suites that do not pass with Quorate. Every other case must pass.
+# The cases of foreign suites that do not pass with Quorate. Every other case must pass.
 #
 # entries          cases that run, and must end as described. A run fails if one of them passes.
 #   tests            functions or subtests, each with all its subtests; as narrow as possible
@@ -71,3 +71,36 @@ common:
       output: "maintenance_auth_test.go:"
       also_with_etcd: true
       reason: The suite has not implemented them; each consists of a call of Skip.
+
+kube-etcd3: {}
+
+kube-cacher:
+  entries:
+    - tests:
+        - TestLists/ListFromCacheSnapshot=true/List/test_List_with_limit_at_resource_version_0
+        - TestLists/ListFromCacheSnapshot=true/List/test_List_with_limit_at_resource_version_0_match=NotOlderThan
+        - TestLists/ListFromCacheSnapshot=false/List/test_List_with_limit_at_resource_version_0
+        - TestLists/ListFromCacheSnapshot=false/List/test_List_with_limit_at_resource_version_0_match=NotOlderThan
+      outcome: skip
+      output: === PAUSE
+      also_with_etcd: true
+      reason: The suite skips them for the watch cache, without a message.
+
+    - tests: [TestWatchListIsSynchronisedWhenNoEventsFromStoreReceived]
+      outcome: fail
+      output: the required storage feature RequestWatchProgress is disabled
+      also_with_etcd: true
+      reason: It uses a mock and no store, and passes only if an earlier function of the same process has set a global flag.
+
+kube-etcd: {}
+
+kube-apimachinery: {}
+
+kube-transformation:
+  not_applicable: [bit-flip decoder corruption with gate=false is not yet supported for Secrets]
+
+kube-apiserver: {}
+
+kube-migrator: {}
+
+kube-correctness: {}

@@ -424,6 +424,15 @@ mod tests {
     }
 
     #[test]
+    fn a_budget_and_the_tiers_never_build_the_tools_of_a_long_suite() {
+        let of_tiers = suites::tools_of_selection(&[]).unwrap();
+        for name in tools::OF_LONG_SUITES {
+            let suite = LONG_SUITES.iter().find(|suite| suite.name == *name).expect(name);
+            assert!(suite.only_without_budget && !of_tiers.contains(name), "{name}");
+        }
+    }
+
+    #[test]
     fn a_budget_is_given_in_seconds() {
         let arguments = |argument: &str| vec![argument.to_owned()];
         assert_eq!(budget(&arguments("BUDGET_S=600")), Ok(Some(Duration::from_secs(600))));

@@ -58,6 +58,7 @@ enum Packages {
 /// Modules that only `make more` runs, because `make test-all` does not install their tools or has no
 /// time for them.
 const ONLY_LONG: &[(&str, &str)] = &[
+    ("conformance", "kubernetes::"),
     ("e2e", "applications::"),
     ("e2e", "logs::long::"),
     ("e2e", "migration::long::"),

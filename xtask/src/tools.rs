@@ -30,13 +30,25 @@ struct Toolset {
 /// Kubernetes, Helm and CoreDNS share one module. With other versions of its dependencies, each would
 /// compile client-go again, which takes minutes.
 const KUBE_MODULE: &str = "tests/tools/kube";
+/// It has the versions of [`KUBE_MODULE`], so most packages are in Go's build cache.
+const KUBE_TESTS_MODULE: &str = "tests/conformance/kubernetes";
+/// The only module that needs a newer Go than the others; Go downloads [`KUBE_NEXT_GO`] for it.
+const KUBE_NEXT_MODULE: &str = "tests/conformance/kubernetes-1.38";
+const KUBE_NEXT_GO: &str = "go1.27.3";
 /// It needs older libraries of Kubernetes.
 const CERT_MANAGER_MODULE: &str = "tests/tools/cert-manager";
 const CONTAINERD_MODULE: &str = "tests/tools/containerd";
 const S3_MODULE: &str = "tests/tools/s3";
 
 /// Large modules whose speed no test measures. Without inlining they compile in two thirds of the time.
-const WITHOUT_INLINING: &[&str] = &[KUBE_MODULE, CERT_MANAGER_MODULE, CONTAINERD_MODULE, S3_MODULE];
+const WITHOUT_INLINING: &[&str] = &[
+    KUBE_MODULE,
+    KUBE_TESTS_MODULE,
+    KUBE_NEXT_MODULE,
+    CERT_MANAGER_MODULE,
+    CONTAINERD_MODULE,
+    S3_MODULE,
+];
 
 /// The linker sets the version of Kubernetes. Without these flags it would be v0.0.0, which clients
 /// that require a minimum version reject.
@@ -446,6 +458,79 @@ const TOOLSETS: &[Toolset] = &[
             version: None,
         }],
     },
+    // The tests of the API server's storage, with a process in place of the embedded etcd.
+    Toolset {
+        name: "kube-storage",
+        module: KUBE_TESTS_MODULE,
+        sources: &["server/embed"],
+        link_flags: "-s -w",
+        programs: &[
+            Program {
+                name: "kube-etcd3-test",
+                package: "k8s.io/apiserver/pkg/storage/etcd3",
+                kind: Kind::Tests { tag: "" },
+                version: None,
+            },
+            Program {
+                name: "kube-cacher-test",
+                package: "k8s.io/apiserver/pkg/storage/cacher",
+                kind: Kind::Tests { tag: "" },
+                version: None,
+            },
+        ],
+    },
+    // The packages of Kubernetes' integration tests that are closest to the store.
+    Toolset {
+        name: "kube-integration",
+        module: KUBE_TESTS_MODULE,
+        sources: &[],
+        link_flags: "-s -w",
+        programs: &[
+            Program {
+                name: "kube-etcd-test",
+                package: "k8s.io/kubernetes/test/integration/etcd",
+                kind: Kind::Tests { tag: "" },
+                version: None,
+            },
+            Program {
+                name: "kube-apimachinery-test",
+                package: "k8s.io/kubernetes/test/integration/apimachinery",
+                kind: Kind::Tests { tag: "" },
+                version: None,
+            },
+            Program {
+                name: "kube-transformation-test",
+                package: "k8s.io/kubernetes/test/integration/controlplane/transformation",
+                kind: Kind::Tests { tag: "" },
+                version: None,
+            },
+            Program {
+                name: "kube-apiserver-test",
+                package: "k8s.io/kubernetes/test/integration/apiserver",
+                kind: Kind::Tests { tag: "" },
+                version: None,
+            },
+            Program {
+                name: "kube-migrator-test",
+                package: "k8s.io/kubernetes/test/integration/storageversionmigrator",
+                kind: Kind::Tests { tag: "" },
+                version: None,
+            },
+        ],
+    },
+    // Random requests and watches, which a model of Kubernetes' storage judges.
+    Toolset {
+        name: "kube-correctness",
+        module: KUBE_NEXT_MODULE,
+        sources: &[],
+        link_flags: "-s -w",
+        programs: &[Program {
+            name: "kube-correctness-test",
+            package: "k8s.io/kubernetes/test/integration/apiserver/storage",
+            kind: Kind::Tests { tag: "" },
+            version: None,
+        }],
+    },
 ];
 
 /// The kind of program to build from a package.
@@ -458,8 +543,8 @@ enum Kind {
     Failpoints,
 }
 
-/// `cargo xtask tools [NAME..]`: builds the named toolsets, or all except [`NODE`], the applications
-/// and the releases.
+/// `cargo xtask tools [NAME..]`: builds the named toolsets, or all except [`NODE`], the releases, and
+/// those that only long suites use.
 pub(crate) fn command(chosen: &[String]) -> Result<()> {
     let names: Vec<&str> = TOOLSETS
         .iter()
@@ -508,6 +593,7 @@ fn ensure_one(set: &Toolset, go: &Result<String>) -> Result<()> {
     let cache = paths::cache()?.join("tools");
     let links = paths::tools_dir();
     let built = match go {
+        Ok(_) if set.module == KUBE_NEXT_MODULE => build(set, &cache, KUBE_NEXT_GO)?,
         Ok(version) => build(set, &cache, version)?,
         // Without Go, use tools that were built from the same sources before.
         Err(missing) => find_built(set, &cache)?.ok_or_else(|| missing.clone())?,
@@ -554,6 +640,9 @@ fn build(set: &Toolset, cache: &Path, go: &str) -> Result<PathBuf> {
         if WITHOUT_INLINING.contains(&set.module) {
             // The last pattern that matches a package applies.
             go.args(["-gcflags=all=-dwarf=false -l", "-gcflags=std=-dwarf=false"]);
+        }
+        if set.module == KUBE_NEXT_MODULE {
+            go.env("GOTOOLCHAIN", KUBE_NEXT_GO);
         }
         if let Kind::Failpoints = program.kind {
             let modfile = gofail::enable(&paths::workspace().join(set.module), &unfinished)?;

@@ -500,6 +500,48 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: true,
         member: Member::Test,
     },
+    // The tests of the API server's store and of its watch cache.
+    LongSuite {
+        name: "kube-storage",
+        packages: &["conformance"],
+        only: &["kubernetes::storage"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[("QUORATE_ETCD_TESTS", "all")],
+        at_once: 1,
+        rounds: 1,
+        test_max_s: 1_200,
+        only_without_budget: true,
+        member: Member::Release,
+    },
+    // Kubernetes' integration tests that are closest to the store.
+    LongSuite {
+        name: "kube-integration",
+        packages: &["conformance"],
+        only: &["kubernetes::integration"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[("QUORATE_ETCD_TESTS", "all")],
+        at_once: 1,
+        rounds: 1,
+        test_max_s: 3_600,
+        only_without_budget: true,
+        member: Member::Release,
+    },
+    // `TestCorrectness` of Kubernetes 1.38. Its requests are random, so each round has others.
+    LongSuite {
+        name: "kube-correctness",
+        packages: &["conformance"],
+        only: &["kubernetes::correctness"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[("QUORATE_ETCD_TESTS", "all")],
+        at_once: 1,
+        rounds: 5,
+        test_max_s: 600,
+        only_without_budget: true,
+        member: Member::Release,
+    },
     // etcd's suite `e2e`, whole. As in etcd's own CI, the members have failpoints.
     LongSuite {
         name: "etcd-e2e",

@@ -1,4 +1,4 @@
-//! Runs etcd's own suites `common` and `e2e` against Quorate.
+//! Runs etcd's own suites `common` and `e2e`, and those of Kubernetes, against Quorate.
 //!
 //! A suite starts members as processes, on fixed ports, and uses them through etcdctl, curl and the
 //! Go client. Each of its functions runs in a process and in namespaces of its own (`sandbox`), so
@@ -17,5 +17,6 @@
 mod common;
 mod e2e;
 mod exceptions;
+mod kubernetes;
 mod sandbox;
 mod suite;
