@@ -104,3 +104,18 @@ kube-apiserver: {}
 kube-migrator: {}
 
 kube-correctness: {}
+
+integration: {}
+integration-watch: {}
+integration-clientv3: {}
+integration-concurrency: {}
+integration-connectivity: {}
+integration-lease: {}
+integration-naming: {}
+integration-recipes: {}
+integration-grpcproxy: {}
+cilium-kvstore: {}
+cilium-store: {}
+cilium-allocator: {}
+vitess: {}
+clients: {}

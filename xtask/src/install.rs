@@ -34,7 +34,7 @@ apt install --download-only --reinstall --no-install-recommends "$@"
 for file in cache/archives/*.deb; do dpkg-deb --extract "$file" result; done
 "#;
 
-const PIP_INSTALL: &str = r#"
+pub(crate) const PIP_INSTALL: &str = r#"
 python3 -m venv --clear "$1"
 "$1/bin/pip" install --quiet --disable-pip-version-check --no-compile --requirement "$2/requirements.txt"
 "#;

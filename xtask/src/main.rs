@@ -30,6 +30,7 @@ mod git;
 mod gofail;
 mod images;
 mod install;
+mod module_copy;
 mod more;
 mod packaged;
 mod passes;

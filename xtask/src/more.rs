@@ -17,7 +17,8 @@ use crate::build::{self, Built, Part, TestProgram};
 use crate::runner::{self, Settings};
 use crate::{Result, git, packaged, releases, speed, suites, tools};
 use table::{
-    APPLICATIONS, CLOUDS, LONG_SUITES, LongSuite, MIGRATION, Member, Seeds, UPGRADE, UPSTREAM,
+    APPLICATIONS, CLIENTS, CLOUDS, LONG_SUITES, LongSuite, MIGRATION, Member, Seeds, UPGRADE,
+    UPSTREAM,
 };
 
 /// No round starts if less than this is left of the budget.
@@ -139,6 +140,9 @@ fn without_failpoints(suites: &[&LongSuite]) -> Result<Built> {
     }
     if runs(CLOUDS) {
         tools.push(packaged::AZURITE);
+    }
+    if runs(CLIENTS) {
+        tools.extend(packaged::CLIENTS);
     }
     if runs(MIGRATION) {
         tools.extend(tools::MIGRATION);

@@ -40,6 +40,9 @@ const TOOLS: &[(&str, Install)] = &[
     // Validates the bills of materials.
     (CYCLONEDX, install::python),
     (AZURITE, install::npm),
+    ("python-suites", python_suites),
+    ("node-suites", install::npm),
+    ("client-suites", client_suites),
 ];
 
 /// The tool that only `make test-release` needs. It is installed only if it is named.
@@ -47,6 +50,9 @@ pub(crate) const CYCLONEDX: &str = "cyclonedx";
 
 /// The emulator of Azure Blob Storage, for the long suite `clouds`. It is installed only if it is named.
 pub(crate) const AZURITE: &str = "azurite";
+
+/// The tools that only the long suite `clients` needs. They are installed only if they are named.
+pub(crate) const CLIENTS: &[&str] = &["python-suites", "node-suites", "client-suites"];
 
 /// The tools that only the long suite `applications` needs. They are installed only if they are named.
 pub(crate) const APPLICATIONS: &[&str] = &[
@@ -109,6 +115,15 @@ export ROOTDIR BINDIR RABBITMQ_HOME EMU=beam PROGNAME=erl
 export RABBITMQ_PLUGINS_DIR="$RABBITMQ_HOME/plugins"
 export ERL_LIBS="$RABBITMQ_PLUGINS_DIR:/usr/lib/erlang/lib"
 exec "$BINDIR/erlexec" "$@"
+"#;
+
+/// Follows the installation of the clients, and unpacks each source distribution into `sources/NAME`.
+const PYTHON_SOURCES: &str = r#"
+"$1/bin/pip" download --quiet --disable-pip-version-check --no-deps --requirement "$2/sources.txt" --dest "$1/sources"
+for archive in "$1"/sources/*.tar.gz; do
+    mkdir "${archive%-*}"
+    tar --extract --file "$archive" --directory "${archive%-*}" --strip-components=1
+done
 "#;
 
 const CARGO_BUILD: &str = r#"
@@ -210,6 +225,20 @@ fn go_clients(name: &str) -> Result<PathBuf> {
 fn h2spec(name: &str) -> Result<PathBuf> {
     let script = format!("{GO_BUILD}{H2SPEC}");
     Ok(install::pinned(name, &["go.mod"], &script, |_| Ok(()))?.join(name))
+}
+
+/// A virtual environment with clients, and with their tests in `sources`.
+fn python_suites(name: &str) -> Result<PathBuf> {
+    let script = format!("{}{PYTHON_SOURCES}", install::PIP_INSTALL);
+    install::pinned(name, &["requirements.txt", "sources.txt"], &script, |_| Ok(()))
+}
+
+/// The script that runs the tests of `python-suites` and `node-suites`. It needs only Python.
+fn client_suites(name: &str) -> Result<PathBuf> {
+    let script = paths::workspace().join("tests/tools").join(name).join("run.py");
+    install::on_path("python3").map(|_| script).ok_or_else(|| {
+        "python3 is not on PATH; install Python 3.11 or newer: apt-get install python3-venv".into()
+    })
 }
 
 /// The root directory below which nginx, HAProxy and h2load are, unless they are on `PATH`.

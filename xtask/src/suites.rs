@@ -65,6 +65,8 @@ const ONLY_LONG: &[(&str, &str)] = &[
     ("e2e", "self_repair::long::"),
     ("kubetest", "clouds::"),
     ("e2e", "upstream::long::"),
+    ("conformance", "integration::long::"),
+    ("conformance", "users::"),
     ("kubetest", "long_migration::"),
     ("kubetest", "shards::"),
     ("kubetest", "thousand::"),
@@ -135,13 +137,13 @@ const SUITES: &[Suite] = &[
         threads: 1,
         joins_previous: false,
     },
-    // The quick functions of etcd's own suites. Each of the two tests runs several of them at once.
+    // The quick functions of etcd's own suites. Each of the three tests runs several of them at once.
     Suite {
         name: "conformance",
         tier: Tier::Large,
         budget_s: 85,
         packages: Packages::These(&["conformance"]),
-        needs: &["etcd", "etcd-common", "etcd-last-release"],
+        needs: &["etcd", "etcd-common", "etcd-last-release", "etcd-watch"],
         also_uses: &[],
         at_once: 1,
         threads: 1,

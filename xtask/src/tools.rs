@@ -13,7 +13,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use crate::{Result, detrand, gofail, install, packaged, paths, releases, steps, upstream};
+use crate::{
+    Result, detrand, gofail, install, module_copy, packaged, paths, releases, steps, upstream,
+};
 
 /// Programs of one Go module that are built together.
 struct Toolset {
@@ -39,6 +41,10 @@ const KUBE_NEXT_GO: &str = "go1.27.3";
 const CERT_MANAGER_MODULE: &str = "tests/tools/cert-manager";
 const CONTAINERD_MODULE: &str = "tests/tools/containerd";
 const S3_MODULE: &str = "tests/tools/s3";
+/// It has the versions of the toolset `etcd`, so etcd's server is in Go's build cache.
+const INTEGRATION_MODULE: &str = "tests/conformance/etcd-integration";
+const CILIUM_MODULE: &str = "tests/conformance/cilium";
+const VITESS_MODULE: &str = "tests/conformance/vitess";
 
 /// Large modules whose speed no test measures. Without inlining they compile in two thirds of the time.
 const WITHOUT_INLINING: &[&str] = &[
@@ -48,6 +54,8 @@ const WITHOUT_INLINING: &[&str] = &[
     CERT_MANAGER_MODULE,
     CONTAINERD_MODULE,
     S3_MODULE,
+    CILIUM_MODULE,
+    VITESS_MODULE,
 ];
 
 /// The linker sets the version of Kubernetes. Without these flags it would be v0.0.0, which clients
@@ -81,8 +89,14 @@ pub(crate) const MIGRATION: &[&str] = &["etcd-3.5.30", "etcd-3.5.37"];
 
 /// Test programs of other projects. Only the long suite with the same name uses each toolset, so they
 /// are built only if they are named.
-pub(crate) const OF_LONG_SUITES: &[&str] =
-    &["kube-storage", "kube-integration", "kube-correctness"];
+pub(crate) const OF_LONG_SUITES: &[&str] = &[
+    "kube-storage",
+    "kube-integration",
+    "kube-correctness",
+    "etcd-integration",
+    "cilium",
+    "vitess",
+];
 
 /// The release after the announced one, which only the long suite `upstream` uses; likewise.
 pub(crate) const NEXT_RELEASE: &str = "etcd-next-release";
@@ -231,7 +245,117 @@ const TOOLSETS: &[Toolset] = &[
             version: None,
         }],
     },
-    // The other program in the suite's clusters of mixed versions.
+    // The package of etcd's suite `integration` that `make test-all` runs too.
+    Toolset {
+        name: "etcd-watch",
+        module: INTEGRATION_MODULE,
+        sources: &["adapt", "process"],
+        link_flags: "-s -w",
+        programs: &[Program {
+            name: "etcd-watch-test",
+            package: "go.etcd.io/etcd/tests/v3/integration/clientv3/watch",
+            kind: Kind::Integration,
+            version: None,
+        }],
+    },
+    // Its other packages whose members the framework starts.
+    Toolset {
+        name: "etcd-integration",
+        module: INTEGRATION_MODULE,
+        sources: &["adapt", "process"],
+        link_flags: "-s -w",
+        programs: &[
+            Program {
+                name: "etcd-integration-test",
+                package: "go.etcd.io/etcd/tests/v3/integration",
+                kind: Kind::Integration,
+                version: None,
+            },
+            Program {
+                name: "etcd-clientv3-test",
+                package: "go.etcd.io/etcd/tests/v3/integration/clientv3",
+                kind: Kind::Integration,
+                version: None,
+            },
+            Program {
+                name: "etcd-concurrency-test",
+                package: "go.etcd.io/etcd/tests/v3/integration/clientv3/concurrency",
+                kind: Kind::Integration,
+                version: None,
+            },
+            Program {
+                name: "etcd-connectivity-test",
+                package: "go.etcd.io/etcd/tests/v3/integration/clientv3/connectivity",
+                kind: Kind::Integration,
+                version: None,
+            },
+            Program {
+                name: "etcd-lease-test",
+                package: "go.etcd.io/etcd/tests/v3/integration/clientv3/lease",
+                kind: Kind::Integration,
+                version: None,
+            },
+            Program {
+                name: "etcd-naming-test",
+                package: "go.etcd.io/etcd/tests/v3/integration/clientv3/naming",
+                kind: Kind::Integration,
+                version: None,
+            },
+            Program {
+                name: "etcd-recipes-test",
+                package: "go.etcd.io/etcd/tests/v3/integration/clientv3/experimental/recipes",
+                kind: Kind::Integration,
+                version: None,
+            },
+            Program {
+                name: "etcd-grpcproxy-test",
+                package: "go.etcd.io/etcd/tests/v3/integration/proxy/grpcproxy",
+                kind: Kind::Integration,
+                version: None,
+            },
+        ],
+    },
+    // The tests of Cilium's client, and of its shared store and its allocator on top of it.
+    Toolset {
+        name: "cilium",
+        module: CILIUM_MODULE,
+        sources: &[],
+        link_flags: "-s -w",
+        programs: &[
+            Program {
+                name: "cilium-kvstore-test",
+                package: "github.com/cilium/cilium/pkg/kvstore",
+                kind: Kind::Tests { tag: "" },
+                version: None,
+            },
+            Program {
+                name: "cilium-store-test",
+                package: "github.com/cilium/cilium/pkg/kvstore/store",
+                kind: Kind::Tests { tag: "" },
+                version: None,
+            },
+            Program {
+                name: "cilium-allocator-test",
+                package: "github.com/cilium/cilium/pkg/kvstore/allocator",
+                kind: Kind::Tests { tag: "" },
+                version: None,
+            },
+        ],
+    },
+    // The tests of Vitess' topology service.
+    Toolset {
+        name: "vitess",
+        module: VITESS_MODULE,
+        sources: &[],
+        link_flags: "-s -w",
+        programs: &[Program {
+            name: "vitess-test",
+            package: "vitess.io/vitess/go/vt/topo/etcd2topo",
+            kind: Kind::Tests { tag: "" },
+            version: None,
+        }],
+    },
+    // The other program in the clusters of mixed versions of etcd's suites.
     Toolset {
         name: "etcd-last-release",
         module: "tests/tools/etcd-last-release",
@@ -539,6 +663,8 @@ enum Kind {
     Main,
     /// A program that runs the tests with this build tag.
     Tests { tag: &'static str },
+    /// A program that runs tests of etcd's suite `integration`, with processes as the members.
+    Integration,
     /// etcd with its failpoints.
     Failpoints,
 }
@@ -561,10 +687,10 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
             .into_iter()
             .filter(|name| !NODE.contains(name) && !releases::NAMES.contains(name))
             .filter(|name| !packaged::APPLICATIONS.contains(name) && !MIGRATION.contains(name))
-            .filter(|name| !OF_LONG_SUITES.contains(name))
             .filter(|name| *name != packaged::CYCLONEDX)
             .filter(|name| *name != packaged::AZURITE)
             .filter(|name| *name != NEXT_RELEASE)
+            .filter(|name| !OF_LONG_SUITES.contains(name) && !packaged::CLIENTS.contains(name))
             .collect(),
         _ => chosen.iter().map(String::as_str).collect(),
     };
@@ -621,6 +747,7 @@ fn build(set: &Toolset, cache: &Path, go: &str) -> Result<PathBuf> {
     let unfinished = cache.join(format!("{}{go}.unfinished-{}", key(set)?, std::process::id()));
     fs::create_dir_all(&unfinished)
         .map_err(|error| format!("cannot create {}: {error}", unfinished.display()))?;
+    let modfile = change_sources(set, &unfinished)?;
     for program in set.programs {
         let target = unfinished.join(program.name);
         let mut go = Command::new("go");
@@ -632,6 +759,7 @@ fn build(set: &Toolset, cache: &Path, go: &str) -> Result<PathBuf> {
                 Kind::Main | Kind::Failpoints => vec!["build"],
                 // go vet would analyse all dependencies of foreign code.
                 Kind::Tests { tag } => vec!["test", "-c", "-vet=off", "-tags", tag],
+                Kind::Integration => vec!["test", "-c", "-vet=off"],
             })
             .args(["-mod=readonly", "-trimpath", "-gcflags=all=-dwarf=false"])
             .arg(format!("-ldflags={}", set.link_flags))
@@ -644,8 +772,7 @@ fn build(set: &Toolset, cache: &Path, go: &str) -> Result<PathBuf> {
         if set.module == KUBE_NEXT_MODULE {
             go.env("GOTOOLCHAIN", KUBE_NEXT_GO);
         }
-        if let Kind::Failpoints = program.kind {
-            let modfile = gofail::enable(&paths::workspace().join(set.module), &unfinished)?;
+        if let Some(modfile) = &modfile {
             go.arg("-modfile").arg(modfile);
         }
         go.arg(program.package);
@@ -671,6 +798,23 @@ fn build(set: &Toolset, cache: &Path, go: &str) -> Result<PathBuf> {
         }
     }
     Ok(home)
+}
+
+/// Changes a copy of a foreign module in `folder`, if the programs need that. Returns the go.mod that
+/// selects the copy.
+fn change_sources(set: &Toolset, folder: &Path) -> Result<Option<PathBuf>> {
+    let module = paths::workspace().join(set.module);
+    match set.programs[0].kind {
+        Kind::Main | Kind::Tests { .. } => Ok(None),
+        Kind::Failpoints => gofail::enable(&module, folder).map(Some),
+        Kind::Integration => {
+            let copy = module_copy::create(&module, "go.etcd.io/etcd/tests/v3", folder)?;
+            let adapt = ["run", "-trimpath", "-gcflags=all=-dwarf=false", "./adapt"];
+            let mut adapt = module_copy::go(&module, &adapt);
+            steps::output(adapt.env("CGO_ENABLED", "0").arg(&copy.source))?;
+            Ok(Some(copy.modfile))
+        }
+    }
 }
 
 fn check_version(program: &Program, file: &Path) -> Result<()> {

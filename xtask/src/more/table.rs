@@ -457,6 +457,62 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: true,
         member: Member::Release,
     },
+    // etcd's suite `integration`, with processes in place of its embedded servers.
+    LongSuite {
+        name: "etcd-integration",
+        packages: &["conformance"],
+        only: &["integration::long::"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[("QUORATE_ETCD_TESTS", "all")],
+        at_once: 1,
+        rounds: 1,
+        test_max_s: 3_600,
+        only_without_budget: true,
+        member: Member::Release,
+    },
+    // The tests of Cilium's store.
+    LongSuite {
+        name: "cilium",
+        packages: &["conformance"],
+        only: &["users::cilium"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[("QUORATE_ETCD_TESTS", "all")],
+        at_once: 1,
+        rounds: 1,
+        test_max_s: 900,
+        only_without_budget: true,
+        member: Member::Release,
+    },
+    // The tests of Vitess' topology service.
+    LongSuite {
+        name: "vitess",
+        packages: &["conformance"],
+        only: &["users::vitess"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[("QUORATE_ETCD_TESTS", "all")],
+        at_once: 1,
+        rounds: 1,
+        test_max_s: 600,
+        only_without_budget: true,
+        member: Member::Release,
+    },
+    // The tests of client libraries in Python and Node.
+    LongSuite {
+        name: CLIENTS,
+        packages: &["conformance"],
+        only: &["users::clients"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[("QUORATE_ETCD_TESTS", "all")],
+        at_once: 1,
+        rounds: 1,
+        test_max_s: 900,
+        only_without_budget: true,
+        member: Member::Release,
+    },
     // The operator and the members of the latest release are upgraded under load.
     LongSuite {
         name: UPGRADE,
@@ -598,6 +654,9 @@ pub(super) const APPLICATIONS: &str = "applications";
 
 /// The suite that needs [`crate::packaged::AZURITE`].
 pub(super) const CLOUDS: &str = "clouds";
+
+/// The suite that needs [`crate::packaged::CLIENTS`].
+pub(super) const CLIENTS: &str = "clients";
 
 /// The suite that needs [`crate::tools::MIGRATION`].
 pub(super) const MIGRATION: &str = "migration";

@@ -17,6 +17,8 @@
 mod common;
 mod e2e;
 mod exceptions;
+mod integration;
 mod kubernetes;
 mod sandbox;
 mod suite;
+mod users;
