@@ -1000,7 +1000,7 @@ spec:
                     description: 'An audit log on the volume of each member, which `kubectl quorate audit` searches. Default: none.'
                     properties:
                       maxSize:
-                        description: Space for the log on each member's volume, such as 1Gi; at least 1Mi. Beyond it the oldest lines are removed.
+                        description: Space for the log on each member's volume, such as 1Gi; at least 1Mi, and at most a quarter of the volume. Beyond it the oldest lines are removed.
                         maxLength: 20
                         pattern: ^[0-9]{1,18}(([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi))?$
                         x-kubernetes-int-or-string: true
@@ -4469,9 +4469,9 @@ spec:
             - message: 'options.quotaBackendBytes must be less than storage.size: the volume also holds the log, and a full volume stops a member before it reaches the quota'
               reason: FieldValueInvalid
               rule: '!has(self.options.quotaBackendBytes) || type(self.options.quotaBackendBytes) != int && !isQuantity(self.options.quotaBackendBytes) || type(self.storage.size) != int && !isQuantity(self.storage.size) || (type(self.options.quotaBackendBytes) == int ? quantity(''0'').add(int(self.options.quotaBackendBytes)) : quantity(self.options.quotaBackendBytes)).compareTo((type(self.storage.size) == int ? quantity(''0'').add(int(self.storage.size)) : quantity(self.storage.size))) < 0'
-            - message: 'options.audit.maxSize must be less than storage.size: the audit log shares the volume with the data'
+            - message: 'options.audit.maxSize must be at most a quarter of storage.size: the audit log shares the volume with the data, and any client can fill it'
               reason: FieldValueInvalid
-              rule: '!has(self.options.audit) || type(self.options.audit.maxSize) != int && !isQuantity(self.options.audit.maxSize) || type(self.storage.size) != int && !isQuantity(self.storage.size) || (type(self.options.audit.maxSize) == int ? quantity(''0'').add(int(self.options.audit.maxSize)) : quantity(self.options.audit.maxSize)).compareTo((type(self.storage.size) == int ? quantity(''0'').add(int(self.storage.size)) : quantity(self.storage.size))) < 0'
+              rule: '!has(self.options.audit) || type(self.options.audit.maxSize) != int && !isQuantity(self.options.audit.maxSize) || type(self.storage.size) != int && !isQuantity(self.storage.size) || 4.0 * (type(self.options.audit.maxSize) == int ? quantity(''0'').add(int(self.options.audit.maxSize)) : quantity(self.options.audit.maxSize)).asApproximateFloat() <= (type(self.storage.size) == int ? quantity(''0'').add(int(self.storage.size)) : quantity(self.storage.size)).asApproximateFloat()'
             - message: set either bootstrap.adopt or bootstrap.restoreFrom
               reason: FieldValueInvalid
               rule: '!self.bootstrap.adopt || !has(self.bootstrap.restoreFrom)'
@@ -5140,7 +5140,7 @@ spec:
                             description: 'An audit log on the volume of each member, which `kubectl quorate audit` searches. Default: none.'
                             properties:
                               maxSize:
-                                description: Space for the log on each member's volume, such as 1Gi; at least 1Mi. Beyond it the oldest lines are removed.
+                                description: Space for the log on each member's volume, such as 1Gi; at least 1Mi, and at most a quarter of the volume. Beyond it the oldest lines are removed.
                                 maxLength: 20
                                 pattern: ^[0-9]{1,18}(([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi))?$
                                 x-kubernetes-int-or-string: true

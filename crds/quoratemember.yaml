@@ -190,7 +190,7 @@ spec:
                         description: 'An audit log on the volume of each member, which `kubectl quorate audit` searches. Default: none.'
                         properties:
                           maxSize:
-                            description: Space for the log on each member's volume, such as 1Gi; at least 1Mi. Beyond it the oldest lines are removed.
+                            description: Space for the log on each member's volume, such as 1Gi; at least 1Mi, and at most a quarter of the volume. Beyond it the oldest lines are removed.
                             maxLength: 20
                             pattern: ^[0-9]{1,18}(([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi))?$
                             x-kubernetes-int-or-string: true

@@ -273,7 +273,9 @@ fn fatal_to_etcd(member: u64) -> Vec<(&'static str, Vec<u8>)> {
     ];
     let cases = cases.map(|(name, request)| (name, request.encode_to_vec()));
     let mut cases = Vec::from(cases);
-    cases.push(("v2 request", v2.encode_to_vec()));
+    // etcd skips one about a member.
+    let of_key = pb::RequestV2 { path: "/1/key".to_owned(), ..v2 };
+    cases.push(("v2 request", of_key.encode_to_vec()));
     cases
 }
 

@@ -90,6 +90,8 @@ fn profiles_need_no_more_memory_than_documented() {
         number.parse::<u64>().expect("a number") / 1024
     };
     let before = mebibytes("VmRSS:");
+    // The kernel decides how many pages of the program's file are resident.
+    let anonymous_before = mebibytes("RssAnon:");
     for _ in 0..2 {
         let url = format!("{}/debug/pprof/profile?seconds=1", member.client_url);
         let mut socket = TcpStream::connect(member.endpoint()).expect("the member listens");
@@ -98,7 +100,7 @@ fn profiles_need_no_more_memory_than_documented() {
         socket.read_to_end(&mut response).expect("a response");
         assert!(response.starts_with(b"HTTP/1.0 200 "));
     }
-    let kept = mebibytes("VmRSS:").saturating_sub(before);
+    let kept = mebibytes("RssAnon:").saturating_sub(anonymous_before);
     let peak = mebibytes("VmHWM:") - before;
     assert!(kept <= 100 && peak <= 352, "{kept} MiB stay, of {peak}");
 }
