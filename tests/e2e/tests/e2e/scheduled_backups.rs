@@ -44,7 +44,7 @@ fn takes_over_and_restores(kind: Kind) {
     second.await_log("archiving the revisions");
     cluster.etcdctl().ok(&["put", "key", "kept"]);
     site.await_archive(2);
-    let time = format!("--time={}", site.head()["time"].as_str().unwrap());
+    let time = format!("--time={}", site.head()["time"].as_str().expect("a time"));
     cluster.etcdctl().ok(&["del", "key"]);
     site.await_archive(3);
     site.ok(&["schedule", "--now"]);
@@ -73,7 +73,7 @@ fn takes_over_and_restores(kind: Kind) {
 
     // A renamed directory, whose manifests name the old one.
     drop(second);
-    fs::rename(site.path("store/orders"), site.path("store/moved")).unwrap();
+    fs::rename(site.path("store/orders"), site.path("store/moved")).expect("the store is writable");
     site.set("DIRECTORY", "moved");
     let elsewhere = format!("--data-dir={}", site.path("third").display());
     let restore = ["restore", &name, &elsewhere, &peer_urls, "--latest", "--backup", &old[1]];
@@ -196,7 +196,10 @@ fn start(kind: Kind) -> Option<Cluster> {
 }
 
 fn files(dir: &Path) -> Vec<PathBuf> {
-    fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect()
+    fs::read_dir(dir)
+        .expect("the store is readable")
+        .map(|entry| entry.expect("the store is readable").path())
+        .collect()
 }
 
 /// A store in a directory, and the settings of the machines.
@@ -220,8 +223,8 @@ impl Site {
         let variables = vec![("ETCDCTL_ENDPOINTS".to_owned(), endpoint.to_owned())];
         let mut site = Self { dir: dir.to_owned(), variables };
         let store = site.path("store");
-        fs::create_dir_all(&store).unwrap();
-        site.set("STORE", store.to_str().unwrap());
+        fs::create_dir_all(&store).expect("the directory is writable");
+        site.set("STORE", store.to_str().expect("UTF-8"));
         site.set("DIRECTORY", "orders");
         site.set("SCHEDULE", "0 0 29 2 *");
         site.set("INTERVAL_MS", "250");
@@ -238,8 +241,8 @@ impl Site {
 
     fn set_key(&mut self, key: &str) {
         let file = self.path("key");
-        fs::write(&file, key).unwrap();
-        self.set("ENCRYPTION_KEY_FILE", file.to_str().unwrap());
+        fs::write(&file, key).expect("the directory is writable");
+        self.set("ENCRYPTION_KEY_FILE", file.to_str().expect("UTF-8"));
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
@@ -250,14 +253,14 @@ impl Site {
 
     #[track_caller]
     fn ok(&self, arguments: &[&str]) -> String {
-        let output = self.command(arguments).output().unwrap();
+        let output = self.command(arguments).output().expect("it starts");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
     #[track_caller]
     fn fails(&self, arguments: &[&str], code: i32, expected: &str) {
-        let output = self.command(arguments).output().unwrap();
+        let output = self.command(arguments).output().expect("it starts");
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(code) && errors.contains(expected), "{errors}");
     }
@@ -275,7 +278,7 @@ impl Site {
     fn backups(&self) -> Vec<String> {
         let list = self.ok(&["list"]);
         let good = list.lines().filter(|line| line.ends_with("verified"));
-        good.map(|line| line.split_whitespace().next().unwrap().to_owned()).collect()
+        good.map(|line| line.split_whitespace().next().expect("a name").to_owned()).collect()
     }
 
     /// The directory of the only cluster.
@@ -286,10 +289,11 @@ impl Site {
     /// Only without encryption, with which the manifests are authenticated.
     fn set_time_of_backups(&self, time: &str) {
         let files = files(&self.cluster_dir().join("snapshots")).into_iter();
-        for file in files.filter(|file| file.extension().unwrap() == "json") {
-            let mut manifest: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+        for file in files.filter(|file| file.extension().expect("an extension") == "json") {
+            let mut manifest: Value =
+                serde_json::from_slice(&fs::read(&file).expect("a manifest")).expect("a manifest");
             manifest["time"] = time.into();
-            fs::write(&file, manifest.to_string()).unwrap();
+            fs::write(&file, manifest.to_string()).expect("the store is writable");
         }
     }
 
