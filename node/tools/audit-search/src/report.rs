@@ -85,7 +85,7 @@ impl<'a> Report<'a> {
     /// Sorts the lines, and keeps the latest. Of a change that every member has logged it keeps the
     /// first line, since a member that catches up logs it later.
     fn trim(&mut self) {
-        self.entries.sort_by(|one, other| one.time.cmp(&other.time));
+        self.entries.sort_by(|left, right| left.time.cmp(&right.time));
         let mut seen = HashSet::new();
         self.entries.retain(|entry| match entry.index {
             Some(index) => {
