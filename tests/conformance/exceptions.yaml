@@ -106,7 +106,26 @@ kube-migrator: {}
 kube-correctness: {}
 
 integration: {}
-integration-watch: {}
+
+integration-watch:
+  not_applicable: [please run 'make gofail-enable']
+  entries:
+    - tests:
+        - TestWatchFragmentDisable
+        - TestWatchFragmentDisableWithGRPCLimit
+        - TestWatchFragmentEnable
+        - TestWatchFragmentEnableWithGRPCLimit
+      outcome: fail
+      output: events with watch fragmentation
+      reason: They expect 10 MiB of past events in one response. Quorate sends several, to bound its memory.
+
+    - tests: [TestV3WatchProgressWaitsForSync]
+      outcome: fail
+      output: Incomplete watch response!
+      reason: >-
+        It expects the newest revision in the header of a response that has only the first 1000 events. Quorate sends
+        that of the last event, so that a client can resume from each header.
+
 integration-clientv3: {}
 integration-concurrency: {}
 integration-connectivity: {}

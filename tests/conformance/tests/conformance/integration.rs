@@ -7,6 +7,15 @@
 use crate::sandbox::Layout;
 use crate::suite::{self, Suite};
 
+/// These functions use a member without a quorum, which by default sends its clients to the others.
+const SETUP: &str = r#"
+export QUORATE_MEMBER="$ROOT/bin/member"
+case "$*" in
+*TestWatchWithRequireLeader* | *TestV3WatchRestoreSnapshotUnsync*)
+    export ETCD_AUTO_WITHDRAW=false
+esac
+"#;
+
 /// The package of `make test-all`.
 const WATCH: Suite = Suite {
     name: "integration-watch",
@@ -57,7 +66,7 @@ fn layout(package: &str) -> Result<Layout, String> {
     Ok(Layout {
         directory: format!("tests/integration/{package}"),
         links: vec![link("fixtures"), link("integration/fixtures-expired")],
-        setup: r#"export QUORATE_MEMBER="$ROOT/bin/member""#,
+        setup: SETUP,
         timeout: "3m",
     })
 }
