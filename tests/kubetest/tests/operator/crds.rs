@@ -163,6 +163,16 @@ fn creation_rules() -> Vec<CreationRule> {
             ],
         },
         CreationRule {
+            text: "options.audit.maxSize must be at least 1Mi",
+            accepted: vec![options(json!({"audit": {"maxSize": "1Mi"}}))],
+            rejected: vec![options(json!({"audit": {"maxSize": "1023Ki"}}))],
+        },
+        CreationRule {
+            text: "options.audit.maxSize must be at most a quarter of storage.size",
+            accepted: vec![options(json!({"audit": {"maxSize": "5Gi"}}))],
+            rejected: vec![options(json!({"audit": {"maxSize": "5121Mi"}}))],
+        },
+        CreationRule {
             text: "storage.size must be at least 256Mi",
             accepted: vec![
                 json!({"spec": {"storage": {"size": "256Mi"}}}),
