@@ -46,7 +46,7 @@ class Backups(unittest.TestCase):
         self.assertEqual(cis.failed_on(machines[0], "/var/lib/etcd/default"), [])
         (active,) = [m for m in machines if self.metric(m, "active")]
         self.assertEqual(active.run(LIST).count("verified"), 1)
-        verify = "systemd-analyze verify quorate-backup quorate-backup-now 2>&1"
+        verify = "systemd-analyze verify /usr/lib/systemd/system/quorate-* 2>&1"
         self.assertEqual(active.run(verify), "")
         mode = active.run("stat -c %a /etc/quorate/backup.conf")
         self.assertEqual(mode, "600")
@@ -66,8 +66,12 @@ class Backups(unittest.TestCase):
 
         first, *others = [self.configured(number) for number in (1, 2, 3)]
         first.run(f"time={time}\n" + manual("Restore a point in time", PAGE))
+        add = manual("Add the other members", PAGE)
+        with self.assertRaisesRegex(AssertionError, "start the member as usual"):
+            others[0].run(add)
+        others[0].run(add.splitlines()[1])
         for machine in others:
-            machine.run(manual("Add the other members", PAGE))
+            machine.run(add)
         self.assertEqual(others[1].run(WITH_SETTINGS + "etcdctl get key"), "key\nkept")
         explain = WITH_SETTINGS + "quorate explain"
         eventually(lambda: self.assertIn("3 voters, 3 healthy", first.run(explain)))
@@ -184,7 +188,12 @@ class Service(unittest.TestCase):
         machine = Machine(self)
         machine.upload(released("*-linux-amd64.tar.gz"))
         machine.run("apt-get install --yes etcd-server etcd-client")
-        machine.run("systemctl start etcd; etcdctl put key kept")
+        # Debian 12 has etcd 3.4, whose snapshots are not supported.
+        newer = (WORKSPACE / "target/tools/etcd-last-release").resolve()
+        machine.upload(newer)
+        machine.run(f"""systemctl stop etcd; rm -rf /var/lib/etcd/default
+            install {newer.name} /usr/bin/etcd
+            systemctl start etcd; etcdctl put key kept""")
         machine.run(manual("Keep etcd", PAGE))
         machine.run("""mkdir /srv/backups
             printf 'QUORATE_BACKUP_%s\\n' STORE=/srv/backups DIRECTORY=one \\
