@@ -105,10 +105,37 @@ kube-migrator: {}
 
 kube-correctness: {}
 
-integration: {}
+# The failpoints of etcd's suite `integration` work only in the process of the test.
+integration:
+  not_applicable: [please run 'make gofail-enable']
+  entries:
+    - tests: [TestLaunchDuplicateMemberShouldFail]
+      outcome: fail
+      output: does not contain "has already been bootstrapped"
+      also_with_etcd: true
+      reason: The start fails, as it must, but the test expects the error value of the embedded server.
+
+    - tests: ["TestV3AdditionalGRPCOptions/requests_will_get_an_etcd_custom_gRPC_error_because_it's_larger_than_MaxRequestBytes"]
+      outcome: fail
+      output: received message larger than max
+      also_with_etcd: true
+      reason: It passes an option of gRPC to the embedded server, for which there is no flag.
+
+    - tests:
+        - TestV3LeaseCheckpoint/Checkpointing_enabled_10s,_lease_TTL_is_preserved_after_leader_change
+        - TestV3LeaseCheckpoint/Checkpointing_enabled_10s,_lease_TTL_is_preserved_after_cluster_restart
+        - TestV3LeaseCheckpoint/Checkpointing_enabled_10s,_lease_TTL_is_preserved_after_2_leader_changes
+      outcome: fail
+      output: to be lower than
+      also_with_etcd: true
+      reason: They shorten the interval of checkpoints, for which there is no flag.
 
 integration-watch:
   not_applicable: [please run 'make gofail-enable']
+  not_run:
+    TestV3WatchRestoreSnapshotUnsync: >-
+      It expects the events of a snapshot and those of the entries after it in one response, for which etcd's watchers
+      wait 100 ms. It also keeps a watch on a member that is cut off, which Quorate ends.
   entries:
     - tests:
         - TestWatchFragmentDisable
@@ -126,13 +153,40 @@ integration-watch:
         It expects the newest revision in the header of a response that has only the first 1000 events. Quorate sends
         that of the last event, so that a client can resume from each header.
 
-integration-clientv3: {}
+integration-clientv3:
+  not_applicable: [please run 'make gofail-enable', skipping txn read retry test]
+  not_run:
+    TestDetectKvOrderViolation: &without_quorum >-
+      It reads from a member that has started without a quorum, and hangs. Only the embedded server answers then;
+      the program etcd does not either.
+    TestDetectTxnOrderViolation: *without_quorum
+    TestUnresolvableOrderViolation: *without_quorum
+    TestKVPutWithRequireLeader: >-
+      It waits 300 ms for the loss of the leader, and the election timeout of the processes is 500 ms; it fails with
+      etcd too.
+
 integration-concurrency: {}
-integration-connectivity: {}
-integration-lease: {}
+
+integration-connectivity:
+  entries:
+    - tests: [TestBalancerUnderServerStopInflightSerializableGetOnRestart]
+      outcome: fail
+      output: "unexpected error: context deadline exceeded"
+      also_with_etcd: true
+      reason: It reads from a member that has started without a quorum, which only the embedded server answers.
+
+    - tests: [TestDropReadUnderNetworkPartition]
+      outcome: fail
+      output: "expected etcdserver: leader changed, got <nil>"
+      reason: It expects a read to fail when the leader changes. Quorate asks the new leader, and answers.
+
+integration-lease:
+  not_applicable: [test it when we have a cluster client]
+
 integration-naming: {}
 integration-recipes: {}
 integration-grpcproxy: {}
+
 cilium-kvstore: {}
 cilium-store: {}
 cilium-allocator: {}

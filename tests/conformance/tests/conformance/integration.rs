@@ -7,12 +7,16 @@
 use crate::sandbox::Layout;
 use crate::suite::{self, Suite};
 
-/// These functions use a member without a quorum, which by default sends its clients to the others.
+/// Three functions run with a setting that restores etcd's behaviour. Two use a member without a quorum,
+/// which by default sends its clients to the others. One removes a dead voter from a cluster that is two
+/// seconds old, in which the strict rule counts no voter as healthy yet.
 const SETUP: &str = r#"
 export QUORATE_MEMBER="$ROOT/bin/member"
 case "$*" in
-*TestWatchWithRequireLeader* | *TestV3WatchRestoreSnapshotUnsync*)
-    export ETCD_AUTO_WITHDRAW=false
+*TestWatchWithRequireLeader* | *TestV3LeaseKeepAliveForwardingCatchError*)
+    export ETCD_AUTO_WITHDRAW=false ;;
+*TestRejectUnhealthyRemove*)
+    export ETCD_QUORATE_MEMBERSHIP_RULE=etcd ;;
 esac
 "#;
 
