@@ -190,5 +190,33 @@ integration-grpcproxy: {}
 cilium-kvstore: {}
 cilium-store: {}
 cilium-allocator: {}
-vitess: {}
-clients: {}
+
+vitess:
+  entries:
+    - tests: [TestEtcd2Topo]
+      outcome: fail
+      output: Unlock(test_keyspace) timed out
+      also_with_etcd: true
+      reason: >-
+        TryLock looks for a lease in a range with keys_only, which etcd 3.7 leaves out, and then waits for the lock.
+        The checks of this function after checkShardWithLock do not run.
+
+    - tests: [TestEtcd2TopoGetTabletsPartialResults]
+      outcome: fail
+      output: '"vtctldclient": executable file not found'
+      also_with_etcd: true
+      reason: It needs a program of Vitess that is not built.
+
+clients:
+  entries:
+    - tests: [TestAetcd/test_maintenance/test_snapshot, TestPythonEtcd3/TestEtcd3/test_snapshot]
+      outcome: fail
+      output: JSONDecodeError
+      also_with_etcd: true
+      reason: They run `etcdctl snapshot status`, which etcdctl 3.7 does not have.
+
+    - tests: [TestHkube/Tests_Discovery_crud/should_only_able_register_once]
+      outcome: fail
+      output: expected {} to be null
+      also_with_etcd: true
+      reason: It expects another return value of the library itself.

@@ -141,7 +141,7 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "conformance",
         tier: Tier::Large,
-        budget_s: 85,
+        budget_s: 115,
         packages: Packages::These(&["conformance"]),
         needs: &["etcd", "etcd-common", "etcd-last-release", "etcd-watch"],
         also_uses: &[],

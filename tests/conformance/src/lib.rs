@@ -26,6 +26,17 @@ pub fn module_of(folder: &str, module: &str) -> Option<PathBuf> {
     module["Dir"].as_str().map(PathBuf::from)
 }
 
+/// The version of that module in the paths of a program that is built with `-trimpath`: the required
+/// one, also if go.mod replaces it.
+pub fn required_version(folder: &str, module: &str) -> Option<String> {
+    let output = Command::new("go")
+        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder))
+        .args(["list", "-m", "-f", "{{.Version}}", module])
+        .output()
+        .ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
 /// Prints a text, and appends it to the file of `QUORATE_FIGURES`, which `make more` prints.
 pub fn publish(text: &str) {
     eprintln!("{text}");

@@ -59,10 +59,11 @@ fn repository() -> Result<Layout, String> {
     // A link for each file: an API server adds missing certificates, and Go's cache must not change.
     for (name, folder) in CERTIFICATES {
         let module = module(name)?;
-        let with_version = module.file_name().expect("a module has a directory").display();
+        let version = conformance::required_version("kubernetes", name)
+            .ok_or(format!("go does not find the version of {name}"))?;
         for file in fs::read_dir(module.join(folder)).expect("the module has certificates") {
             let file = file.expect("the module is readable");
-            let link = format!("k8s.io/{with_version}/{folder}/{}", file.file_name().display());
+            let link = format!("{name}@{version}/{folder}/{}", file.file_name().display());
             links.push((link, file.path()));
         }
     }

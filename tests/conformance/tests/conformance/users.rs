@@ -34,7 +34,7 @@ fn cilium() {
     let package = |name, program| Suite {
         name,
         program,
-        layout: || Ok(in_empty_directory(CILIUM_SETUP)),
+        layout: of_cilium,
         at_once_per_core: 1,
         long: &[],
         alone: &[],
@@ -70,6 +70,13 @@ fn clients() {
         long: &[],
         alone: &[],
     }]);
+}
+
+fn of_cilium() -> Result<Layout, String> {
+    let module = conformance::module_of("cilium", "github.com/cilium/cilium")
+        .ok_or("go does not find the module of Cilium")?;
+    let links = vec![("suite/testdata".into(), module.join("pkg/kvstore/testdata"))];
+    Ok(Layout { links, ..in_empty_directory(CILIUM_SETUP) })
 }
 
 fn with_libraries() -> Result<Layout, String> {
