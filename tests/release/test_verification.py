@@ -53,9 +53,12 @@ class Signature(unittest.TestCase):
         self.sign("builder")
 
     def test_a_changed_file_checksum_or_key_is_found(self) -> None:
-        verify = manual("Check the signature", PAGE)
+        commands = manual("Check the signature", PAGE)
+        verify = f"file={released('*_amd64.deb').name}\n{commands}"
         self.shell("mkdir later; mv *.rpm later")
         self.assertIn("_amd64.deb: OK", self.shell(verify))
+        with self.assertRaisesRegex(AssertionError, "no properly formatted"):
+            self.shell(f"file=unlisted.deb; touch $file\n{commands}")
         self.shell("mv later/* .; truncate --size=+1 quorate_*_amd64.deb")
         with self.assertRaisesRegex(AssertionError, "deb: FAILED"):
             self.shell(verify)
@@ -99,11 +102,18 @@ class Bills(unittest.TestCase):
         folder = Path(tempfile.mkdtemp()) / "bin"
         shutil.copytree(programs("amd64"), folder)
         verify = manual("Check a bill of materials", PAGE)
-        shell = ["sh", "-ec", verify.replace("/usr/bin", str(folder))]
-        self.assertEqual(run(*shell, cwd=DIST).count(": OK"), len(PROGRAMS))
+
+        def check(program: str) -> str:
+            script = f"program={program}\n" + verify.replace("/usr/bin", str(folder))
+            return run("sh", "-ec", script, cwd=DIST)
+
+        for program in PROGRAMS:
+            self.assertIn(f"/{program}: OK", check(program))
+        with self.assertRaisesRegex(AssertionError, "no properly formatted"):
+            check("without-a-bill")
         run("truncate", "--size=+1", folder / "quorate-backup")
         with self.assertRaisesRegex(AssertionError, "quorate-backup: FAILED"):
-            run(*shell, cwd=DIST)
+            check("quorate-backup")
 
     def test_each_has_the_libraries_whose_source_paths_are_in_its_program(self) -> None:
         crate = rb"/cargo/registry/src/[^/]+/([\w-]+?)-(\d+\.\d+\.\d+[\w.+-]*)/"
