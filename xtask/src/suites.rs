@@ -82,7 +82,7 @@ const SUITES: &[Suite] = &[
         budget_s: 190,
         packages: Packages::Rest,
         needs: &[],
-        also_uses: &["certificates", "etcd"],
+        also_uses: &["certificates", "etcd", "kubetraffic"],
         at_once: 2,
         threads: 2,
         joins_previous: false,

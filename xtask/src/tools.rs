@@ -185,6 +185,19 @@ const TOOLSETS: &[Toolset] = &[
             version: None,
         }],
     },
+    // The traffic of Kubernetes from etcd's Go client, for `make bench`.
+    Toolset {
+        name: "kubetraffic",
+        module: "tests/tools/go-clients",
+        sources: &["kubetraffic"],
+        link_flags: "",
+        programs: &[Program {
+            name: "kubetraffic",
+            package: "./kubetraffic",
+            kind: Kind::Main,
+            version: None,
+        }],
+    },
     // Generates certificates and keys, and gives Go's verdict on them.
     Toolset {
         name: "certificates",

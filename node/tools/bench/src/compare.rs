@@ -14,12 +14,15 @@
 //! The responses must have similar sizes on both sides. Otherwise the two did different work, and
 //! the command fails.
 
+mod benchmark;
+mod capacity;
 mod control_plane;
 mod figures;
 mod measure;
 mod mode;
 mod page;
 mod rows;
+mod run;
 mod show;
 mod slow_disk;
 mod targets;
@@ -28,26 +31,17 @@ mod verdict;
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use api::etcdserverpb::{
-    MoveLeaderRequest, MoveLeaderResponse, PutRequest, PutResponse, StatusRequest, StatusResponse,
-};
 use clap::Args;
 use clap::builder::PossibleValue;
-use local::cluster::{self, Cluster, Options};
+use local::cluster;
 
-use crate::load::{self, Access, Outcome};
-use crate::methods::PUT;
-use control_plane::ControlPlane;
-use measure::{Memory, Sample, Usage};
-use mode::{Mode, Setup};
-use rows::{QUICK_DIVISOR, ROWS, Row, Unit};
+use measure::{Memory, Sample};
+use mode::Mode;
+use rows::{ROWS, Row};
+use run::{MEMBERS, Run};
 pub(crate) use show::{machine, short};
-
-const STATUS: &str = "/etcdserverpb.Maintenance/Status";
-const MOVE_LEADER: &str = "/etcdserverpb.Maintenance/MoveLeader";
 
 /// Compares three members of Quorate with three of etcd
 ///
@@ -63,7 +57,7 @@ pub(crate) struct Flags {
     /// One round with a fifth of the requests; the memory target is not evaluated
     #[arg(long)]
     quick: bool,
-    /// Run only these rows, separated by commas; the memory target needs all rows up to txn-mixed
+    /// Run only these rows, separated by commas; a memory target needs all rows of its cluster
     #[arg(long, value_name = "ROW", value_delimiter = ',', value_parser = row_names())]
     only: Vec<String>,
     /// etcd's executable [default: $QUORATE_TOOLS/etcd or target/tools/etcd]
@@ -92,22 +86,6 @@ fn row_names() -> Vec<PossibleValue> {
     rows.map(|row| PossibleValue::new(row.name).help(row.about)).collect()
 }
 
-/// A quota of 8 GiB, so that no database reaches it.
-const MEMBER_FLAGS: [&str; 1] = ["--quota-backend-bytes=8589934592"];
-const MEMBERS: usize = 3;
-/// Time until all members must serve.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time after a load, before its cost is measured: the backend commits a batch every 100 ms, and
-/// followers catch up.
-const SETTLE_TIME: Duration = Duration::from_millis(300);
-/// Duration of the measurement under an idle API server.
-const IDLE_DURATION: Duration = Duration::from_secs(30);
-/// The fixed rate as a part of etcd's throughput. Below the maximum, the latency does not include
-/// the time that requests wait for a free client.
-const RATE_FRACTION: f64 = 0.7;
-/// Duration of a load at a fixed rate.
-const RATE_DURATION: Duration = Duration::from_secs(5);
-
 /// The two compared programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Side {
@@ -131,7 +109,10 @@ pub(crate) struct Rounds {
     pub(crate) full: Vec<Vec<Sample>>,
     /// Load at a fixed rate, by row; empty for rows without it.
     pub(crate) rated: Vec<Vec<Sample>>,
+    /// After the rows of [`Mode::Plain`].
     pub(crate) memory: Vec<Memory>,
+    /// After the rows of [`Mode::Benchmark`].
+    pub(crate) go_memory: Vec<Memory>,
 }
 
 struct Settings {
@@ -163,8 +144,8 @@ pub(crate) fn main(flags: Flags) -> Result<()> {
         let run = Run { side: Side::Quorate, ..run };
         run.run(&mut quorate, Some(&etcd))?;
     }
-    let lines =
-        verdict::evaluate(&settings.rows, targets::TARGETS, &etcd, &quorate, settings.is_whole());
+    let is_whole = |mode| settings.is_whole(mode);
+    let lines = verdict::evaluate(&settings.rows, targets::TARGETS, &etcd, &quorate, is_whole);
     let failures = show::failures(&settings.rows, &lines, &quorate);
     // etcd may fail requests on a busy machine. That does not fail the comparison, but is reported.
     let notes = show::errors(&settings.rows, &etcd);
@@ -192,7 +173,7 @@ fn end(failures: &[String]) -> Result<()> {
 
 impl Rounds {
     fn new(rows: usize) -> Self {
-        Self { full: vec![Vec::new(); rows], rated: vec![Vec::new(); rows], memory: Vec::new() }
+        Self { full: vec![Vec::new(); rows], rated: vec![Vec::new(); rows], ..Self::default() }
     }
 }
 
@@ -212,8 +193,7 @@ impl Settings {
         for row in chosen {
             let available = match row.mode {
                 Mode::SlowDisk => slow_disk::check_available(),
-                Mode::ControlPlane => control_plane::check_available(&tools()),
-                _ => Ok(()),
+                mode => mode.tools().iter().try_for_each(|name| check_tool(name)),
             };
             match available {
                 Ok(()) => rows.push(row),
@@ -238,8 +218,8 @@ impl Settings {
 
     /// Whether the whole load runs on the cluster whose memory is measured. The memory target
     /// applies only after that.
-    fn is_whole(&self) -> bool {
-        let mut needed = ROWS.iter().filter(|row| row.mode == Mode::Plain);
+    fn is_whole(&self, mode: Mode) -> bool {
+        let mut needed = ROWS.iter().filter(|row| row.mode == mode);
         !self.quick && needed.all(|row| self.rows.iter().any(|measured| measured.name == row.name))
     }
 
@@ -264,177 +244,14 @@ pub(crate) fn tools() -> PathBuf {
     std::env::var_os("QUORATE_TOOLS").map_or_else(|| target().join("tools"), PathBuf::from)
 }
 
-/// One program in one round.
-#[derive(Clone, Copy)]
-struct Run<'a> {
-    settings: &'a Settings,
-    round: usize,
-    side: Side,
-}
-
-impl Run<'_> {
-    /// Runs all rows. Fixed rates are derived from etcd's first round: from `etcd`, or from `rounds`
-    /// itself if this program is etcd.
-    fn run(self, rounds: &mut Rounds, etcd: Option<&Rounds>) -> Result<()> {
-        Mode::ALL.into_iter().try_for_each(|mode| match mode {
-            Mode::SlowDisk if self.settings.rows.iter().any(|row| row.mode == mode) => {
-                slow_disk::run(|| self.run_mode(mode, rounds, etcd))
-            }
-            _ => self.run_mode(mode, rounds, etcd),
-        })
-    }
-
-    /// Starts a new cluster, runs the rows of this mode, stops it and removes its data.
-    fn run_mode(self, mode: Mode, rounds: &mut Rounds, etcd: Option<&Rounds>) -> Result<()> {
-        let settings = self.settings;
-        let rows = settings.rows.iter().enumerate();
-        let rows: Vec<(usize, &Row)> =
-            rows.filter(|(_, row)| row.mode == mode).map(|(index, row)| (index, *row)).collect();
-        // An API server takes long to start, and one round already averages many seconds.
-        if rows.is_empty() || (mode == Mode::ControlPlane && self.round > 1) {
-            return Ok(());
-        }
-        let dir = settings.dir.join(format!(
-            "{}-{}-{}",
-            std::process::id(),
-            self.round,
-            self.side.name()
-        ));
-        let data = TemporaryDir(dir.clone());
-        let mut setup = mode.set_up(&dir.join("certificates"))?;
-        let flags = MEMBER_FLAGS.map(str::to_owned).into_iter();
-        let mut cluster = Cluster::prepare(&Options {
-            program: settings.program(self.side).to_owned(),
-            members: MEMBERS,
-            base_port: settings.base_port,
-            dir: dir.clone(),
-            flags: flags.chain(setup.member_flags.iter().cloned()).collect(),
-            tls: mode.has_tls(),
-        })?;
-        let start = Instant::now();
-        cluster.start()?;
-        while !cluster.all_ready()? {
-            ensure!(
-                start.elapsed() < START_TIMEOUT,
-                "{}: not all members serve after {START_TIMEOUT:?}",
-                self.side.name()
-            );
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        let endpoints = cluster.endpoints();
-        let security = &setup.access.target.security;
-        let endpoints: Vec<String> =
-            endpoints.iter().map(|endpoint| security.endpoint(endpoint)).collect();
-        lead_from_first(&endpoints, &setup.access, start)?;
-        setup.enable_auth(&endpoints)?;
-        for (index, row) in &rows {
-            let sample = match row.unit {
-                Unit::Second => self.idle(&mut cluster, &dir, row)?,
-                _ => self.row(&mut cluster, &setup, &endpoints, row, &[])?,
-            };
-            if mode == Mode::SlowDisk {
-                slow_disk::check_delayed(&sample).with_context(|| self.place(row))?;
-            }
-            self.log_sample(row.name, &sample);
-            rounds.full[*index].push(sample);
-        }
-        if mode == Mode::Plain {
-            rounds.memory.push(Memory::of(&cluster)?);
-        }
-        for (index, row) in rows {
-            if !row.at_rate || settings.quick {
-                continue;
-            }
-            let rate = etcd.unwrap_or(rounds).full[index][0].per_second * RATE_FRACTION;
-            let total = (rate * RATE_DURATION.as_secs_f64()).ceil().max(1.0);
-            let arguments = [format!("--rate={rate:.1}"), format!("--total={total}")];
-            let sample = self.row(&mut cluster, &setup, &endpoints, row, &arguments)?;
-            self.log_sample(&format!("{} at {rate:.0}/s", row.name), &sample);
-            rounds.rated[index].push(sample);
-        }
-        // The data is not needed, and etcd takes seconds to stop in an orderly way.
-        drop(cluster);
-        drop(data);
-        Ok(())
-    }
-
-    /// Runs the command of a row with additional flags, which override those of the row.
-    fn row(
-        self,
-        cluster: &mut Cluster,
-        setup: &Setup,
-        endpoints: &[String],
-        row: &Row,
-        more: &[String],
-    ) -> Result<Sample> {
-        if let Some(key) = row.key {
-            put_key(endpoints, &setup.access, key)?;
-        }
-        let mut arguments = row.arguments(self.settings.quick);
-        arguments.extend_from_slice(&setup.client_flags);
-        arguments.push(format!("--endpoints={}", endpoints.join(",")));
-        arguments.extend_from_slice(more);
-        let mut before = None;
-        let mut ready = || {
-            if row.unit != Unit::Response {
-                std::thread::sleep(SETTLE_TIME);
-            }
-            before = Some(Usage::of(cluster)?);
-            Ok(())
-        };
-        let outcome = crate::case(&arguments)?.run(false, &mut ready);
-        std::thread::sleep(SETTLE_TIME);
-        self.check_running(cluster, row)?;
-        let outcome = outcome.with_context(|| self.place(row))?;
-        let before = before.context("the load did not start")?;
-        Ok(before.cost(&Usage::of(cluster)?, &outcome, row.unit))
-    }
-
-    /// Measures the members under an idle control plane, whose files are in `dir`.
-    fn idle(self, cluster: &mut Cluster, dir: &Path, row: &Row) -> Result<Sample> {
-        let settings = self.settings;
-        let started = ControlPlane::start(&tools(), dir, settings.base_port, &cluster.endpoints());
-        let mut control_plane = started.with_context(|| self.place(row))?;
-        let before = Usage::of(cluster)?;
-        let start = Instant::now();
-        std::thread::sleep(IDLE_DURATION / if settings.quick { QUICK_DIVISOR } else { 1 });
-        self.check_running(cluster, row)?;
-        control_plane.check_running().with_context(|| self.place(row))?;
-        let mut outcome = Outcome::new(row.name, &[]);
-        outcome.elapsed = start.elapsed();
-        Ok(before.cost(&Usage::of(cluster)?, &outcome, row.unit))
-    }
-
-    fn check_running(self, cluster: &mut Cluster, row: &Row) -> Result<()> {
-        for member in &mut cluster.members {
-            if let Some(end) = member.ended()? {
-                bail!("{}: {end}", self.place(row));
-            }
-        }
-        Ok(())
-    }
-
-    /// The start of an error message.
-    fn place(self, row: &Row) -> String {
-        format!("{} in row {}", self.side.name(), row.name)
-    }
-
-    fn log_sample(self, load: &str, sample: &Sample) {
-        let text = format!(
-            "round {}/{} {} {load}: {:.1} µs of CPU per op, {:.0}/s, p50 {:.2} ms, p99 {:.2} ms, {} errors, client {:.1} µs",
-            self.round,
-            self.settings.rounds,
-            self.side.name(),
-            sample.cpu_us,
-            sample.per_second,
-            sample.p50,
-            sample.p99,
-            sample.errors,
-            sample.client_us,
-        );
-        // Standard error may be closed.
-        let _ = writeln!(io::stderr(), "{text}");
-    }
+fn check_tool(name: &str) -> Result<()> {
+    let program = tools().join(name);
+    ensure!(
+        program.is_file(),
+        "{} does not exist; build it with `make tools` or set QUORATE_TOOLS to its directory",
+        program.display()
+    );
+    Ok(())
 }
 
 /// A directory that is removed when this is dropped.
@@ -448,46 +265,4 @@ impl Drop for TemporaryDir {
             let _ = writeln!(io::stderr(), "cannot remove {}: {error}", self.0.display());
         }
     }
-}
-
-/// Moves the leadership to the first member. The only client of `put-one` connects to this member,
-/// and a put that a follower forwards costs a third more: without the transfer, the result would
-/// depend on the outcome of the election.
-fn lead_from_first(endpoints: &[String], access: &Access, start: Instant) -> Result<()> {
-    load::runtime()?.block_on(async {
-        let mut connections = load::connect(endpoints, access, endpoints.len()).await?;
-        loop {
-            let status: StatusResponse =
-                connections[0].unary(STATUS, &StatusRequest::default()).await?;
-            let first = status.header.map_or(0, |header| header.member_id);
-            if first != 0 && status.leader == first {
-                return Ok(());
-            }
-            ensure!(
-                start.elapsed() < START_TIMEOUT,
-                "the first member did not become leader within {START_TIMEOUT:?}"
-            );
-            for connection in &mut connections[1..] {
-                // Only the leader accepts the request; the others return an error.
-                let request = MoveLeaderRequest { target_id: first };
-                let _: Result<MoveLeaderResponse, _> =
-                    connection.unary(MOVE_LEADER, &request).await;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-}
-
-/// Creates the key that a row reads.
-fn put_key(endpoints: &[String], access: &Access, key: &'static str) -> Result<()> {
-    let put = PutRequest {
-        key: key.into(),
-        value: vec![b'v'; rows::KEY_VALUE_BYTES].into(),
-        ..Default::default()
-    };
-    load::runtime()?.block_on(async {
-        let mut connection = load::connect(endpoints, access, 1).await?.remove(0);
-        let _: PutResponse = connection.unary(PUT, &put).await?;
-        Ok(())
-    })
 }

@@ -8,10 +8,12 @@
 //! A request is sent when it is due, however many are in flight. The case fails unless every
 //! transaction succeeds, every read is current, and every watcher receives every event in order.
 
+pub(crate) mod go_client;
 mod requests;
 pub(crate) mod traffic;
 
 use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
@@ -55,6 +57,13 @@ pub(crate) struct Kubernetes {
     /// Number of compactions during the run; they remove the history of all keys of the cluster
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = number(0..=WRITES_MAX))]
     compactions: u64,
+    /// Send the traffic with etcd's Go client, without TLS or a user: the program kubetraffic of
+    /// `make tools`
+    #[arg(long, value_name = "FILE", conflicts_with = "user")]
+    go_client: Option<PathBuf>,
+    /// As Kubernetes 1.38: watch without previous values, and let reads wait for the watch
+    #[arg(long, requires = "go_client")]
+    reads_from_cache: bool,
     #[command(flatten)]
     pub(crate) common: Common,
 }
@@ -121,7 +130,10 @@ pub(crate) fn run(
         reads_per_write: flags.rw_ratio,
         compactions: flags.compactions,
     };
-    run_until(traffic, plan, show, ready, std::future::pending())
+    match &flags.go_client {
+        Some(program) => go_client::run(program, traffic, flags.reads_from_cache, plan, ready),
+        None => run_until(traffic, plan, show, ready, std::future::pending()),
+    }
 }
 
 /// Runs `work` under the traffic of this many nodes, for at most [`BACKGROUND_S`].

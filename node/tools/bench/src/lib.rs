@@ -11,10 +11,13 @@
 //!     │     └── load    concurrent clients on one thread and few connections ──▶ Outcome
 //!     ├── watch     watch-latency: time from a put to its events
 //!     ├── kubernetes the traffic of API servers, at a fixed rate with random arrivals
+//!     │     └── go_client   the same from etcd's Go client, also as Kubernetes 1.38 sends it
 //!     ├── report    Outcome as text or JSON
 //!     ├── size      a large database, and many watchers, leases and keys, in etcd and in Quorate
 //!     └── compare   runs the same cases against three members of etcd and three of Quorate
 //!           ├── rows      the cases with their flags
+//!           ├── run       one program in one round
+//!           ├── benchmark, capacity   rows from etcd's `benchmark`; the search for the most nodes
 //!           ├── mode      TLS and auth of the members, and of the clients
 //!           ├── slow_disk, control_plane   delayed syncs of the members; a real API server on them
 //!           ├── measure   CPU time, memory and written bytes of the members, from /proc
@@ -225,6 +228,24 @@ mod tests {
         let count = |kind: usize| kubernetes.kinds[kind].1.len();
         assert_eq!((count(kubernetes::WRITE), count(kubernetes::EVENT)), (150, 450));
         assert!(count(kubernetes::READ) > 100);
+
+        match testkit::tool("kubetraffic") {
+            Some(program) => {
+                let load = "kubernetes --nodes=3000 --total=150 --rw-ratio=1 --compactions=2";
+                let load = format!("{load} --go-client={}", program.display());
+                let [old, new] =
+                    ["", "--reads-from-cache"].map(|flag| run(&format!("{load} {flag}")));
+                for outcome in [&old, &new] {
+                    let counts = outcome.kinds.iter().map(|(_, latency)| latency.len());
+                    assert!(counts.eq([150, count(kubernetes::READ), 450]));
+                }
+                assert!(new.bytes * 2 < old.bytes, "{} and {} bytes", new.bytes, old.bytes);
+            }
+            None => testkit::report_skipped_test(
+                "bench::go_client",
+                "kubetraffic is not built; make tools",
+            ),
+        }
 
         // A second load changes the objects that the first has just created.
         let small = "kubernetes --nodes=1000 --total=3";

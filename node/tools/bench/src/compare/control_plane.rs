@@ -15,8 +15,8 @@ use serde_json::json;
 use crate::load::{self, Access};
 use crate::methods::RANGE;
 
-const API_SERVER: &str = "kube-apiserver";
-const CONTROLLER_MANAGER: &str = "kube-controller-manager";
+pub(super) const API_SERVER: &str = "kube-apiserver";
+pub(super) const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 
 /// Time until each of the two must be ready.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -31,18 +31,6 @@ pub(crate) struct ControlPlane {
     processes: Vec<Member>,
     tools: PathBuf,
     dir: PathBuf,
-}
-
-/// Returns an error if a program is not in the directory `tools`.
-pub(crate) fn check_available(tools: &Path) -> Result<()> {
-    for program in [API_SERVER, CONTROLLER_MANAGER].map(|name| tools.join(name)) {
-        ensure!(
-            program.is_file(),
-            "{} does not exist; build it with `make tools` or set QUORATE_TOOLS to its directory",
-            program.display()
-        );
-    }
-    Ok(())
 }
 
 impl ControlPlane {

@@ -1,6 +1,7 @@
 //! The figures of a row: their names, as the output shows them, and their values in a [`Sample`].
 
 use super::measure::Sample;
+use super::mode::Mode;
 use super::rows::{Row, Unit};
 use crate::kubernetes::{EVENT, READ, traffic};
 
@@ -26,6 +27,7 @@ pub(crate) const READ_P99: &str = "read p99 ms";
 pub(crate) const WATCH_P50: &str = "watch p50 ms";
 pub(crate) const WATCH_P99: &str = "watch p99 ms";
 pub(crate) const NODES_PER_CORE: &str = "nodes per core";
+pub(crate) const NODES: &str = "nodes carried";
 
 pub(crate) const CPU_PER_EVENT: &str = "CPU µs/event";
 pub(crate) const CPU_PER_SECOND: &str = "CPU ms/s";
@@ -82,6 +84,8 @@ const PER_SECOND: &[Figure] = &[
     (WRITTEN_PER_SECOND, |sample| sample.written / 1e3),
 ];
 
+const PER_NODE: &[Figure] = &[(NODES, |sample| sample.nodes as f64)];
+
 /// The nodes whose writes would cost all members together one second of CPU time per second.
 ///
 /// It is derived, not searched for. A write costs less at a higher rate, so a result above the
@@ -96,7 +100,9 @@ pub(crate) fn of(row: &Row) -> impl Iterator<Item = Figure> {
         Unit::Write => PER_WRITE,
         Unit::Event => PER_EVENT,
         Unit::Second => PER_SECOND,
+        Unit::Node => PER_NODE,
     };
     let capacity = row.nodes_per_core.then_some(CAPACITY);
-    figures.iter().copied().chain(capacity)
+    let is_reported = |figure: &Figure| row.mode != Mode::Benchmark || figure.0 != ANSWER_BYTES;
+    figures.iter().copied().filter(is_reported).chain(capacity)
 }

@@ -30,14 +30,27 @@ pub(crate) struct Stage {
 }
 
 /// Percentiles in milliseconds.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Latency {
     pub(crate) p50: f64,
     pub(crate) p99: f64,
 }
 
+/// What the clients of one load saw. etcd's `benchmark` reports no kinds, bytes or CPU time.
+#[derive(Debug, Default)]
+pub(crate) struct Seen {
+    pub(crate) operations: f64,
+    pub(crate) elapsed: Duration,
+    pub(crate) latency: Latency,
+    pub(crate) p999: f64,
+    pub(crate) kinds: Vec<Latency>,
+    pub(crate) bytes: u64,
+    pub(crate) client_cpu: Duration,
+    pub(crate) errors: BTreeMap<String, u64>,
+}
+
 /// The measurements of one load on one cluster. An operation is the [`Unit`] of the row.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Sample {
     /// CPU time of all members per operation, in microseconds.
     pub(crate) cpu_us: f64,
@@ -59,6 +72,8 @@ pub(crate) struct Sample {
     pub(crate) errors: u64,
     /// The most frequent error.
     pub(crate) error: Option<String>,
+    /// The result of the search, for [`Unit::Node`].
+    pub(crate) nodes: usize,
 }
 
 /// Mean memory of the members, in bytes.
@@ -105,23 +120,8 @@ impl Usage {
     }
 
     /// The cost of a load that ran between the measurements `self` and `after`.
-    pub(crate) fn cost(&self, after: &Self, outcome: &Outcome, unit: Unit) -> Sample {
-        let latency = match unit {
-            Unit::Response | Unit::Second => outcome.latency(),
-            Unit::Write => outcome.kinds[kubernetes::WRITE].1.clone(),
-            Unit::Event => outcome.kinds[watch::EVENT].1.clone(),
-        };
-        let operations = match unit {
-            Unit::Second => outcome.elapsed.as_secs_f64(),
-            _ => latency.len().max(1) as f64,
-        };
-        let ms = |latency: &Histogram<u64>, percentile| {
-            latency.value_at_percentile(percentile) as f64 / 1e6
-        };
-        let kinds = outcome
-            .kinds
-            .iter()
-            .map(|(_, latency)| Latency { p50: ms(latency, 50.0), p99: ms(latency, 99.0) });
+    pub(crate) fn cost(&self, after: &Self, seen: Seen) -> Sample {
+        let operations = seen.operations;
         let stages = after.threads.iter().map(|(name, used)| {
             let before = self.threads.get(name).copied().unwrap_or_default();
             Stage {
@@ -130,25 +130,56 @@ impl Usage {
                 wakes: used.wakes.saturating_sub(before.wakes) as f64 / operations,
             }
         });
+        let most_frequent = seen.errors.iter().max_by_key(|(_, count)| **count);
         Sample {
             stages: stages.collect(),
             cpu_us: self.cpu_until(after).as_secs_f64() * 1e6 / operations,
-            per_second: operations / outcome.elapsed.as_secs_f64().max(1e-9),
-            kinds: kinds.collect(),
-            p50: ms(&latency, 50.0),
-            p99: ms(&latency, 99.0),
-            p999: ms(&latency, 99.9),
+            per_second: operations / seen.elapsed.as_secs_f64().max(1e-9),
+            p50: seen.latency.p50,
+            p99: seen.latency.p99,
+            p999: seen.p999,
             written: after.written.saturating_sub(self.written) as f64 / operations,
-            answer: outcome.bytes as f64 / operations,
-            client_us: outcome.client_cpu.as_secs_f64() * 1e6 / operations,
-            errors: outcome.failed(),
-            error: outcome
-                .errors
-                .iter()
-                .max_by_key(|(_, count)| **count)
-                .map(|(text, _)| text.clone()),
+            answer: seen.bytes as f64 / operations,
+            client_us: seen.client_cpu.as_secs_f64() * 1e6 / operations,
+            errors: seen.errors.values().sum(),
+            error: most_frequent.map(|(text, _)| text.clone()),
+            kinds: seen.kinds,
+            nodes: 0,
         }
     }
+}
+
+impl Seen {
+    pub(crate) fn of(outcome: Outcome, unit: Unit) -> Self {
+        let latency = match unit {
+            Unit::Response | Unit::Second => outcome.latency(),
+            Unit::Write | Unit::Node => outcome.kinds[kubernetes::WRITE].1.clone(),
+            Unit::Event => outcome.kinds[watch::EVENT].1.clone(),
+        };
+        Self {
+            operations: match unit {
+                Unit::Second => outcome.elapsed.as_secs_f64(),
+                _ => latency.len().max(1) as f64,
+            },
+            elapsed: outcome.elapsed,
+            latency: Latency::of(&latency),
+            p999: milliseconds(&latency, 99.9),
+            kinds: outcome.kinds.iter().map(|(_, latency)| Latency::of(latency)).collect(),
+            bytes: outcome.bytes,
+            client_cpu: outcome.client_cpu,
+            errors: outcome.errors,
+        }
+    }
+}
+
+impl Latency {
+    fn of(latency: &Histogram<u64>) -> Self {
+        Self { p50: milliseconds(latency, 50.0), p99: milliseconds(latency, 99.0) }
+    }
+}
+
+fn milliseconds(latency: &Histogram<u64>, percentile: f64) -> f64 {
+    latency.value_at_percentile(percentile) as f64 / 1e6
 }
 
 impl Memory {

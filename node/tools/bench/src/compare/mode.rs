@@ -19,6 +19,7 @@ use rcgen::{
     KeyPair, KeyUsagePurpose,
 };
 
+use super::control_plane::{API_SERVER, CONTROLLER_MANAGER};
 use crate::load::{self, Access};
 
 /// Each mode has its own cluster.
@@ -39,7 +40,16 @@ pub(crate) enum Mode {
     SlowDisk,
     /// As `Plain`, for a real API server.
     ControlPlane,
+    /// As `Plain`, for etcd's `benchmark` tool.
+    Benchmark,
+    /// As `Kubernetes`, from etcd's Go client.
+    GoKubernetes,
+    /// As `GoKubernetes`, with a cluster for each load of a search.
+    Capacity,
 }
+
+pub(super) const BENCHMARK: &str = "benchmark";
+pub(super) const KUBE_TRAFFIC: &str = "kubetraffic";
 
 /// The flags and the clients of a cluster.
 pub(crate) struct Setup {
@@ -59,7 +69,7 @@ const USER: &str = "bench";
 const KEYS: (&[u8], &[u8]) = (&[0], b"1");
 
 impl Mode {
-    pub(crate) const ALL: [Mode; 8] = [
+    pub(crate) const ALL: [Mode; 11] = [
         Mode::Plain,
         Mode::Services,
         Mode::Tls,
@@ -68,7 +78,20 @@ impl Mode {
         Mode::Kubernetes,
         Mode::SlowDisk,
         Mode::ControlPlane,
+        Mode::Benchmark,
+        Mode::GoKubernetes,
+        Mode::Capacity,
     ];
+
+    /// The programs of `make tools` that its rows need, besides etcd.
+    pub(super) fn tools(self) -> &'static [&'static str] {
+        match self {
+            Mode::ControlPlane => &[API_SERVER, CONTROLLER_MANAGER],
+            Mode::Benchmark => &[BENCHMARK],
+            Mode::GoKubernetes | Mode::Capacity => &[KUBE_TRAFFIC],
+            _ => &[],
+        }
+    }
 
     pub(crate) fn has_tls(self) -> bool {
         matches!(self, Mode::Tls | Mode::MutualTls)

@@ -1,7 +1,7 @@
 //! The result of a comparison for a page: Markdown tables, and a chart of the ratios as SVG.
 
 use super::figures::{
-    ANONYMOUS, CPU, CPU_AT_RATE, CPU_PER_EVENT, CPU_PER_SECOND, CPU_PER_WRITE, NODES_PER_CORE, P50,
+    ANONYMOUS, CPU, CPU_AT_RATE, CPU_PER_EVENT, CPU_PER_SECOND, CPU_PER_WRITE, NODES, P50,
     P50_AT_RATE, P99, P99_AT_RATE, READ_P50, READ_P99, RESIDENT, THROUGHPUT, WATCH_P50, WATCH_P99,
     WRITE_P50, WRITE_P99, WRITTEN, WRITTEN_PER_SECOND,
 };
@@ -10,11 +10,11 @@ use super::verdict::Line;
 
 /// Each table has a title and the figures of its columns. It shows the rows that have all of them.
 const TABLES: [(&str, &[&str]); 7] = [
+    ("Capacity", &[NODES]),
     (
         "The traffic of Kubernetes",
         &[CPU_PER_WRITE, WRITE_P50, WRITE_P99, READ_P50, READ_P99, WATCH_P50, WATCH_P99],
     ),
-    ("Nodes that one core carries", &[NODES_PER_CORE]),
     ("Under an idle API server", &[CPU_PER_SECOND, WRITTEN_PER_SECOND]),
     ("Many watchers", &[CPU_PER_EVENT, WATCH_P50, WATCH_P99]),
     ("At full load", &[CPU, THROUGHPUT, P50, P99, WRITTEN]),

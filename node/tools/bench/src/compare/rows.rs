@@ -37,6 +37,8 @@ pub(crate) enum Unit {
     Event,
     /// A second under an idle control plane of Kubernetes.
     Second,
+    /// A node of Kubernetes whose traffic is carried within a bound on the latency.
+    Node,
 }
 
 /// The key that the ranges read.
@@ -44,6 +46,13 @@ const KEY: &str = "00000001";
 const PUT: &str =
     "put --conns=100 --clients=1000 --key-size=8 --sequential-keys --val-size=256 --total=60000";
 const RANGE: &str = "range 00000001 --conns=100 --clients=1000 --consistency=l --total=100000";
+
+const PUT_ONE: &str =
+    "put --conns=1 --clients=1 --key-size=8 --sequential-keys --val-size=256 --total=2000";
+const RANGE_S: &str = "range 00000001 --conns=100 --clients=1000 --consistency=s --total=100000";
+const PUT_1K: &str = "put --conns=50 --clients=300 --key-size=40 --key-space-size=100000 \
+                      --val-size=1024 --total=40000";
+const KUBE_2K: &str = "kubernetes --nodes=2000 --compactions=2 --total=2100";
 
 /// `--quick` divides the size of each load by this.
 pub(crate) const QUICK_DIVISOR: u32 = 5;
@@ -64,15 +73,7 @@ const fn row(name: &'static str, about: &'static str, mode: Mode, command: &'sta
 }
 
 pub(crate) const ROWS: &[Row] = &[
-    Row {
-        key: None,
-        ..row(
-            "put-one",
-            "put, one client",
-            Mode::Plain,
-            "put --conns=1 --clients=1 --key-size=8 --sequential-keys --val-size=256 --total=2000",
-        )
-    },
+    Row { key: None, ..row("put-one", "put, one client", Mode::Plain, PUT_ONE) },
     Row {
         key: None,
         at_rate: true,
@@ -84,23 +85,12 @@ pub(crate) const ROWS: &[Row] = &[
     },
     Row {
         at_rate: true,
-        ..row(
-            "range-s",
-            "serializable range of one key, same clients",
-            Mode::Plain,
-            "range 00000001 --conns=100 --clients=1000 --consistency=s --total=100000",
-        )
+        ..row("range-s", "serializable range of one key, same clients", Mode::Plain, RANGE_S)
     },
     Row {
         key: None,
         at_rate: true,
-        ..row(
-            "put-1k",
-            "put of 1 KiB to random keys of 40 bytes, 300 clients",
-            Mode::Plain,
-            "put --conns=50 --clients=300 --key-size=40 --key-space-size=100000 --val-size=1024 \
-             --total=40000",
-        )
+        ..row("put-1k", "put of 1 KiB to random keys of 40 bytes, 300 clients", Mode::Plain, PUT_1K)
     },
     // Few requests, because etcd serves only some hundred of them a second. With fewer still, the
     // first ranges of `--quick`, which may find no keys, would change the mean size of a response.
@@ -158,12 +148,7 @@ pub(crate) const ROWS: &[Row] = &[
     Row {
         unit: Unit::Write,
         key: None,
-        ..row(
-            "kube-2k",
-            "the traffic of Kubernetes with 2,000 nodes",
-            Mode::Kubernetes,
-            "kubernetes --nodes=2000 --compactions=2 --total=2100",
-        )
+        ..row("kube-2k", "the traffic of Kubernetes with 2,000 nodes", Mode::Kubernetes, KUBE_2K)
     },
     Row {
         unit: Unit::Write,
@@ -196,6 +181,50 @@ pub(crate) const ROWS: &[Row] = &[
             "",
         )
     },
+    Row {
+        key: None,
+        ..row("go-put-one", "put-one from etcd's benchmark", Mode::Benchmark, PUT_ONE)
+    },
+    Row { key: None, ..row("go-put", "put from etcd's benchmark", Mode::Benchmark, PUT) },
+    row("go-range-l", "range-l from etcd's benchmark", Mode::Benchmark, RANGE),
+    row("go-range-s", "range-s from etcd's benchmark", Mode::Benchmark, RANGE_S),
+    Row { key: None, ..row("go-put-1k", "put-1k from etcd's benchmark", Mode::Benchmark, PUT_1K) },
+    Row {
+        unit: Unit::Write,
+        key: None,
+        ..row("go-kube-2k", "kube-2k from etcd's Go client", Mode::GoKubernetes, KUBE_2K)
+    },
+    Row {
+        unit: Unit::Write,
+        key: None,
+        ..row(
+            "go-1.38-2k",
+            "the same as Kubernetes 1.38 sends it",
+            Mode::GoKubernetes,
+            "kubernetes --nodes=2000 --reads-from-cache --compactions=2 --total=2100",
+        )
+    },
+    Row {
+        unit: Unit::Write,
+        key: None,
+        ..row(
+            "go-1.38-10k",
+            "the same with 10,000 nodes",
+            Mode::GoKubernetes,
+            "kubernetes --nodes=10000 --reads-from-cache --compactions=2 --total=10500",
+        )
+    },
+    // The search replaces the size.
+    Row {
+        unit: Unit::Node,
+        key: None,
+        ..row(
+            "capacity",
+            "the most nodes of go-kube-2k's traffic with a p99 of 50 ms for writes and events",
+            Mode::Capacity,
+            KUBE_2K,
+        )
+    },
 ];
 
 /// Size of the value of [`Row::key`].
@@ -221,7 +250,11 @@ mod tests {
     fn every_command_in_the_table_is_valid() {
         for row in ROWS.iter().filter(|row| row.unit != Unit::Second) {
             let [whole, quick] = [false, true].map(|quick| {
-                let case = crate::case(&row.arguments(quick)).unwrap();
+                let mut arguments = row.arguments(quick);
+                if row.mode == Mode::GoKubernetes {
+                    arguments.push("--go-client=kubetraffic".to_owned());
+                }
+                let case = crate::case(&arguments).unwrap();
                 case.plan(&connect::Variables::default()).unwrap().total
             });
             assert_eq!(whole, quick * u64::from(QUICK_DIVISOR), "{}", row.name);

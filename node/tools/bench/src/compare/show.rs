@@ -79,7 +79,7 @@ pub(crate) fn text(
                    target: &str,
                    verdict: &str| {
         let line = format!(
-            "{row:<10} {figure:<18} {etcd:>26} {quorate:>26} {ratio:>7}  {target:<7} {verdict}"
+            "{row:<11} {figure:<18} {etcd:>26} {quorate:>26} {ratio:>7}  {target:<7} {verdict}"
         );
         format!("{}\n", line.trim_end())
     };
@@ -120,7 +120,9 @@ pub(crate) fn text(
         let stages: Vec<String> = stages
             .map(|stage| format!("{} {} ({:.2})", stage.name, short(stage.cpu_us), stage.wakes))
             .collect();
-        text += &format!("{:<10} {}\n", row.name, stages.join("  "));
+        if !stages.is_empty() {
+            text += &format!("{:<11} {}\n", row.name, stages.join("  "));
+        }
     }
     for row in &settings.skipped {
         text += &format!("note: not measured: {row}\n");

@@ -17,13 +17,23 @@
 use std::fmt;
 
 use super::figures::{
-    ADDED_BY_AUTH, ANONYMOUS, CPU, CPU_PER_SECOND, CPU_PER_WRITE, P50, P99, THROUGHPUT,
+    ADDED_BY_AUTH, ANONYMOUS, CPU, CPU_PER_SECOND, CPU_PER_WRITE, NODES, P50, P99, THROUGHPUT,
+    WRITE_P50,
 };
 use Bound::{AtLeast, AtMost, Microseconds};
 
 #[rustfmt::skip]
 pub(crate) const TARGETS: &[Target] = &[
     //     row           figure          goal               limit until the goal is met
+    target("capacity",   NODES,          AtLeast(8.0),      None),
+    target("go-kube-2k", CPU_PER_WRITE,  AtMost(0.3),       None),
+    target("go-kube-2k", WRITE_P50,      AtMost(0.4),       None),
+    target("go-put-one", CPU,            AtMost(0.27),      None),
+    target("go-put",     CPU,            AtMost(0.17),      None),
+    target("go-put-1k",  CPU,            AtMost(0.24),      None),
+    target("go-range-l", CPU,            AtMost(0.15),      None),
+    target("go-range-s", CPU,            AtMost(0.1),       None),
+    target("go-memory",  ANONYMOUS,      AtMost(0.22),      None),
     target("kube-20k",   CPU_PER_WRITE,  AtMost(0.35),      Some(AtMost(0.9))),
     target("kube-2k",    CPU_PER_WRITE,  AtMost(0.35),      Some(AtMost(0.52))),
     target("kube-idle",  CPU_PER_SECOND, AtMost(0.2),       Some(AtMost(0.35))),
@@ -107,7 +117,7 @@ mod tests {
     /// A target with a wrong name would never be evaluated.
     #[test]
     fn every_target_names_a_figure_of_its_row() {
-        let mut unused = vec![("memory", ANONYMOUS)];
+        let mut unused = vec![("memory", ANONYMOUS), ("go-memory", ANONYMOUS)];
         for row in ROWS {
             let at_rate = AT_RATE.iter().copied().filter(|_| row.at_rate);
             let names = figures::of(row).chain(at_rate).map(|figure| figure.0);

@@ -1,6 +1,7 @@
 //! Evaluates the measurements: medians, ratios, and whether the targets are met.
 
 use super::figures::{self, ADDED_BY_AUTH, ANONYMOUS, AT_RATE, Figure, RESIDENT, STEADY};
+use super::mode::Mode;
 use super::rows::Row;
 use super::targets::{Bound, Target};
 use super::{Memory, Rounds, Sample};
@@ -16,7 +17,7 @@ const ROUNDS_MIN: usize = 3;
 /// One figure of both programs.
 #[derive(Debug, Clone)]
 pub(crate) struct Line {
-    /// The name of the row, or `memory`.
+    /// The name of the row, or `memory` or `go-memory`.
     pub(crate) row: &'static str,
     pub(crate) figure: &'static str,
     pub(crate) etcd: Spread,
@@ -65,13 +66,14 @@ impl Spread {
     }
 }
 
-/// All lines of a comparison. The memory target is evaluated only if the `whole` load has run.
+/// All lines of a comparison. A memory target is evaluated only if the whole load of its
+/// cluster has run.
 pub(crate) fn evaluate(
     rows: &[&'static Row],
     targets: &[Target],
     etcd: &Rounds,
     quorate: &Rounds,
-    whole: bool,
+    is_whole: impl Fn(Mode) -> bool,
 ) -> Vec<Line> {
     let mut lines = Vec::new();
     for (index, row) in rows.iter().enumerate() {
@@ -102,18 +104,23 @@ pub(crate) fn evaluate(
             lines.push(line(targets, row.name, ADDED_BY_AUTH, etcd, quorate, doubt));
         }
     }
-    if etcd.memory.is_empty() {
-        return lines;
+    for (row, mode, memories) in [
+        ("memory", Mode::Plain, [&etcd.memory, &quorate.memory]),
+        ("go-memory", Mode::Benchmark, [&etcd.go_memory, &quorate.go_memory]),
+    ] {
+        if memories[0].is_empty() {
+            continue;
+        }
+        let mut add = |name, bytes: fn(&Memory) -> f64| {
+            let [etcd, quorate] = memories.map(|rounds| {
+                Spread::of(rounds.iter().map(|memory| bytes(memory) / 1e6).collect())
+            });
+            let doubt = (!is_whole(mode)).then(|| "only part of the load ran".to_owned());
+            lines.push(line(targets, row, name, etcd, quorate, doubt));
+        };
+        add(ANONYMOUS, |memory| memory.anonymous);
+        add(RESIDENT, |memory| memory.resident);
     }
-    let mut add = |name, bytes: fn(&Memory) -> f64| {
-        let [etcd, quorate] = [etcd, quorate].map(|rounds| {
-            Spread::of(rounds.memory.iter().map(|memory| bytes(memory) / 1e6).collect())
-        });
-        let doubt = (!whole).then(|| "only part of the load ran".to_owned());
-        lines.push(line(targets, "memory", name, etcd, quorate, doubt));
-    };
-    add(ANONYMOUS, |memory| memory.anonymous);
-    add(RESIDENT, |memory| memory.resident);
     lines
 }
 
@@ -186,8 +193,7 @@ mod tests {
             written: 0.0,
             answer: 100.0,
             client_us: 5.0,
-            errors: 0,
-            error: None,
+            ..Sample::default()
         }
     }
 
@@ -198,6 +204,7 @@ mod tests {
             ],
             rated: vec![Vec::new()],
             memory: vec![Memory { anonymous: memory, resident: memory }; 3],
+            go_memory: Vec::new(),
         }
     }
 
@@ -226,7 +233,7 @@ mod tests {
         let etcd = rounds([100.0; 3], [100.0; 3], 60e6);
         let judge = |cpu_us| {
             let quorate = rounds([cpu_us; 3], [100.0; 3], 60e6);
-            let lines = evaluate(&[PUT], &targets, &etcd, &quorate, true);
+            let lines = evaluate(&[PUT], &targets, &etcd, &quorate, |_| true);
             let failures = crate::compare::show::failures(&[PUT], &lines, &quorate);
             (verdict(&lines, CPU), failures.concat())
         };
@@ -240,7 +247,7 @@ mod tests {
     fn targets_apply_to_the_median() {
         let etcd = rounds([100.0, 90.0, 500.0], [100.0, 101.0, 102.0], 60e6);
         let quorate = rounds([49.0, 50.0, 400.0], [130.0, 10.0, 125.0], 31e6);
-        let lines = evaluate(&[PUT], TARGETS, &etcd, &quorate, true);
+        let lines = evaluate(&[PUT], TARGETS, &etcd, &quorate, |_| true);
         assert_eq!(verdict(&lines, "CPU µs/op"), Verdict::Met);
         assert_eq!(verdict(&lines, "op/s"), Verdict::Met);
         assert_eq!(verdict(&lines, "p99 ms"), Verdict::Missed);
@@ -252,7 +259,7 @@ mod tests {
     fn cpu_targets_apply_even_if_etcds_rounds_disagree() {
         let etcd = rounds([100.0, 50.0, 150.0], [100.0, 80.0, 120.0], 60e6);
         let quorate = rounds([60.0; 3], [100.0; 3], 30e6);
-        let lines = evaluate(&[PUT], TARGETS, &etcd, &quorate, false);
+        let lines = evaluate(&[PUT], TARGETS, &etcd, &quorate, |_| false);
         assert_eq!(verdict(&lines, "CPU µs/op"), Verdict::Missed);
         assert!(
             matches!(verdict(&lines, "op/s"), Verdict::Inconclusive(why) if why.contains("differ by 40 %"))
@@ -263,7 +270,7 @@ mod tests {
     #[test]
     fn a_missed_target_is_an_error_and_an_inconclusive_one_is_not() {
         let end = |etcd: &Rounds, quorate: &Rounds, whole: bool| {
-            let lines = evaluate(&[PUT], TARGETS, etcd, quorate, whole);
+            let lines = evaluate(&[PUT], TARGETS, etcd, quorate, |_| whole);
             let failures = crate::compare::show::failures(&[PUT], &lines, quorate);
             let ended = crate::compare::end(&failures).map_err(|error| error.to_string());
             (lines, ended)
@@ -310,7 +317,7 @@ mod tests {
         let etcd = both([60.0; 3], [70.0; 3]);
         let verdict_of = |with| {
             let quorate = both([20.0, 25.0, 21.0], with);
-            let lines = evaluate(&[PUT, auth], TARGETS, &etcd, &quorate, false);
+            let lines = evaluate(&[PUT, auth], TARGETS, &etcd, &quorate, |_| false);
             verdict(&lines, ADDED_BY_AUTH)
         };
         assert_eq!(verdict_of([20.5, 25.9, 21.8]), Verdict::Met);
