@@ -52,6 +52,7 @@ mod spare;
 #[cfg(test)]
 mod tests;
 mod write;
+mod zeros;
 
 pub use error::Error;
 pub use index::Reader;

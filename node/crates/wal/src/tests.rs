@@ -1,5 +1,6 @@
 mod crash;
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -61,6 +62,35 @@ fn create_makes_an_empty_log_once() {
     let (_, recovered) = open(&disk).unwrap();
     assert_eq!(recovered, Recovered { metadata: METADATA, ..Default::default() });
     assert_eq!(valid_snapshots(&disk, dir()).unwrap(), [SnapshotRecord::default()]);
+}
+
+/// Saves and syncs entries of this size. Returns how many of the syncs wrote to a block for the first time,
+/// and how far the written part of the segment reaches beyond the records.
+fn first_writes(disk: &MemDisk, wal: &mut Wal, indexes: Range<u64>, bytes: usize) -> (usize, u64) {
+    let inode = disk.inode(&dir().join(segments(disk).pop().unwrap())).unwrap().number;
+    let end = || disk.written(inode).last().unwrap().end.next_multiple_of(4096);
+    let mut count = 0;
+    for index in indexes {
+        let before = end();
+        wal.save(None, &[entry(index, 1, &vec![7; bytes])]).unwrap();
+        wal.sync().unwrap();
+        count += usize::from(end() > before);
+    }
+    (count, end() - wal.written_bytes())
+}
+
+#[test]
+fn small_syncs_write_to_blocks_that_were_written_before() {
+    let disk = MemDisk::new();
+    let mut wal = create(&disk);
+    let (count, ahead) = first_writes(&disk, &mut wal, 1..301, 1000);
+    assert!(count <= 5 && ahead <= 68 << 10, "{count} syncs, {ahead} bytes");
+    // Large syncs write each byte once.
+    assert!(first_writes(&disk, &mut wal, 301..311, 20_000).1 < 4096);
+    disk.crash(&mut SeededRng::new(1));
+    let (_, recovered) = open(&disk).unwrap();
+    let sizes = recovered.entries.iter().map(|entry| entry.data.len());
+    assert!(sizes.eq([1000; 300].into_iter().chain([20_000; 10])));
 }
 
 /// A mount point can be neither removed nor replaced, and the file system keeps `lost+found` in it.

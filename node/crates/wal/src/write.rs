@@ -1,7 +1,7 @@
 //! [`Wal`], the writer of the log.
 //!
 //! All records saved since the last sync are written with one pwrite after the last record,
-//! followed by one fdatasync. Before a new segment begins, the old one is truncated at its last
+//! followed by one fdatasync; `zeros` may write more zeros between the two. Before a new segment begins, the old one is truncated at its last
 //! byte and synced, so only the last segment has zeros after its records. The new one is
 //! preallocated under its temporary name, gets its first records, is synced and renamed, and the
 //! directory is synced.
@@ -25,6 +25,7 @@ use crate::names::{self, SegmentName};
 use crate::open::{self, Recovered};
 use crate::record::{self, Metadata, SnapshotRecord, kind};
 use crate::spare::{Preallocation, Spare, reserve_segment};
+use crate::zeros::Zeros;
 use crate::{SEGMENT_BYTES, exists};
 
 /// Encoded bytes in memory. When the buffer reaches this size, `save` writes it (without a sync),
@@ -68,6 +69,7 @@ pub struct Wal {
     total: u64,
     /// Bytes of the tail that are durable.
     synced: u64,
+    zeros: Zeros,
     /// Whether records were buffered or written since the last sync.
     unsynced: bool,
     crc: u32,
@@ -137,6 +139,7 @@ impl Wal {
             written: buffer.len() as u64,
             total: buffer.len() as u64,
             synced: buffer.len() as u64,
+            zeros: Zeros::new(SEGMENT_BYTES.get()),
             buffer: Vec::new(),
             unsynced: false,
             crc,
@@ -164,6 +167,9 @@ impl Wal {
         // The name of a segment may be only in the page cache, if the previous process ended
         // between the rename and the sync of the directory.
         sync_dir_and_parent(&*disk, dir)?;
+        // A torn segment was truncated.
+        let last = tail.segments.last().filter(|_| !tail.torn);
+        let zeros = Zeros::new(last.map_or(0, |segment| segment.len));
         let mut index = tail.index;
         index.set_tail_len(tail.offset);
         let wal = Wal {
@@ -178,6 +184,7 @@ impl Wal {
             written: tail.offset,
             total: 0,
             synced: tail.offset,
+            zeros,
             unsynced: false,
             crc: tail.crc,
             state: recovered.hard_state,
@@ -266,7 +273,13 @@ impl Wal {
             return Ok(());
         }
         self.write()?;
-        let result = if self.no_sync { Ok(()) } else { self.tail().sync_data() };
+        let (_, tail) = self.files.back().expect("a log has a tail");
+        let result = if self.no_sync {
+            Ok(())
+        } else {
+            self.zeros.write_ahead(&**tail, self.synced, self.written);
+            tail.sync_data()
+        };
         self.check_io(result, "sync")?;
         self.unsynced = false;
         self.synced = self.written;
@@ -418,6 +431,7 @@ impl Wal {
         self.write()?;
         let result = self.tail().set_len(self.written);
         self.check_io(result, "truncate")?;
+        self.zeros = Zeros::new(self.written);
         self.sync()?;
 
         let next = self.preallocation().take();
@@ -439,10 +453,12 @@ impl Wal {
         let renamed = self.disk.rename(&path, &target).and_then(|()| self.disk.sync_dir(&self.dir));
         renamed.map_err(|source| self.stop(Error::io("rename", &path, source)))?;
 
+        let file_len = file.len().unwrap_or(0);
         self.files.push_back((name, file));
         self.written = head.len() as u64;
         self.total += self.written;
         self.synced = self.written;
+        self.zeros = Zeros::new(file_len);
         self.index.lock().add_segment(name, self.written);
         Ok(())
     }
