@@ -59,7 +59,7 @@ pub(crate) struct Kubernetes {
     compactions: u64,
     /// Send the traffic with etcd's Go client, without TLS or a user: the program kubetraffic of
     /// `make tools`
-    #[arg(long, value_name = "FILE", conflicts_with = "user")]
+    #[arg(long, value_name = "FILE")]
     go_client: Option<PathBuf>,
     /// As Kubernetes 1.38: watch without previous values, and let reads wait for the watch
     #[arg(long, requires = "go_client")]

@@ -84,8 +84,9 @@ func (c *client) watch(complete func()) {
 			complete()
 		}
 		response, isOpen := <-c.events
-		if !isOpen || response.Canceled {
-			fail("the watcher of %s was canceled: %v", c.resource.Prefix, response.Err())
+		checkCall("the watcher of "+c.resource.Prefix, response.Err())
+		if !isOpen {
+			fail("the watcher of %s has ended without an error; check the logs of the members", c.resource.Prefix)
 		}
 		c.mutex.Lock()
 		for _, event := range response.Events {

@@ -123,7 +123,9 @@ func (l *load) update(ctx context.Context, number int) {
 	binary.LittleEndian.PutUint64(value, uint64(number))
 	o.writing.Lock()
 	defer o.writing.Unlock()
-	response, err := c.Kubernetes.OptimisticPut(ctx, key, value, o.revision.Load(), kubernetes.PutOptions{GetOnFailure: true})
+	// After a conflict, Kubernetes 1.38 reads the object from its cache.
+	options := kubernetes.PutOptions{GetOnFailure: !l.ReadsFromCache}
+	response, err := c.Kubernetes.OptimisticPut(ctx, key, value, o.revision.Load(), options)
 	checkCall("a write", err)
 	if !response.Succeeded {
 		fail("%q is no longer at revision %d, where this command wrote it; run only one load at a time", key, o.revision.Load())

@@ -13,13 +13,20 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"runtime"
 	"sync"
 	"syscall"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 // The limit for a step of the preparation, and for the responses and events after the last request was due.
@@ -64,6 +71,11 @@ func main() {
 	check("reporting", output.Encode(true))
 	var begin bool
 	check("waiting for the start", input.Decode(&begin))
+	// The load must not continue if the command that started it is killed.
+	go func() {
+		_, _ = io.Copy(io.Discard, os.Stdin)
+		os.Exit(1)
+	}()
 
 	var underWay sync.WaitGroup
 	load.start = time.Now()
@@ -74,6 +86,8 @@ func main() {
 			go client.requestProgress()
 		}
 	}
+	// The sleeping thread keeps its share of the runtime, which the calls would then lack.
+	runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 1)
 	runtime.LockOSThread()
 	for number, arrival := range work.Arrivals {
 		sleepUntil(load.start.Add(arrival.At))
@@ -106,9 +120,18 @@ func check(step string, err error) {
 
 // checkCall is check for the calls of the load, which a cluster that has fallen behind may reject.
 func checkCall(call string, err error) {
-	if err != nil {
+	if err == nil {
+		return
+	}
+	code := status.Code(err)
+	if known, isKnown := errors.AsType[rpctypes.EtcdError](err); isKnown {
+		code = known.Code()
+	}
+	isLate := code == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded)
+	if isLate || code == codes.Unavailable || errors.Is(err, rpctypes.ErrTooManyRequests) {
 		overloaded("%s failed: %v; try fewer --nodes", call, err)
 	}
+	check(call, err)
 }
 
 func overloaded(format string, arguments ...any) {

@@ -20,13 +20,14 @@ pub(super) fn is_carried(sample: &Sample) -> bool {
     sample.p99 <= P99_MS_MAX && sample.kinds[EVENT].p99 <= P99_MS_MAX
 }
 
-/// Returns the largest number of nodes for which `carries` returned true.
+/// Returns the largest number of nodes for which `carries` returned true. Each load has two attempts,
+/// because one stall of the machine would otherwise decide the search.
 pub(super) fn search(mut carries: impl FnMut(usize) -> Result<bool>) -> Result<usize> {
     let mut carried = None;
     let mut too_many = None;
     let mut nodes = NODES_FIRST;
     loop {
-        if carries(nodes)? {
+        if carries(nodes)? || carries(nodes)? {
             carried = Some(nodes);
         } else {
             too_many = Some(nodes);
@@ -53,8 +54,19 @@ mod tests {
                 Ok(nodes <= capacity)
             });
             let found = found.unwrap();
+            tried.dedup();
             assert!(tried.contains(&found) && tried.len() <= 11, "{capacity}: {tried:?}");
             assert!(found <= capacity && capacity as f64 <= found as f64 * PRECISION, "{tried:?}");
+        }
+    }
+
+    #[test]
+    fn one_stall_does_not_change_the_result() {
+        let steady = search(|nodes| Ok(nodes <= 30_000)).unwrap();
+        for stalled in 0..12 {
+            let mut attempts = 0..;
+            let found = search(|nodes| Ok(attempts.next() != Some(stalled) && nodes <= 30_000));
+            assert_eq!(found.unwrap(), steady);
         }
     }
 

@@ -160,7 +160,12 @@ impl Run<'_> {
                     self.log_sample(&format!("{} of {nodes} nodes", row.name), &sample);
                     Ok(capacity::is_carried(&sample))
                 }
-                Err(error) if error.is::<Overloaded>() => Ok(false),
+                Err(error) if error.is::<Overloaded>() => {
+                    // Standard error may be closed.
+                    let _ =
+                        writeln!(io::stderr(), "{}: {nodes} nodes are too many", self.place(row));
+                    Ok(false)
+                }
                 Err(error) => Err(error),
             }
         })?;

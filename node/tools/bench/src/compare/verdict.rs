@@ -1,6 +1,6 @@
 //! Evaluates the measurements: medians, ratios, and whether the targets are met.
 
-use super::figures::{self, ADDED_BY_AUTH, ANONYMOUS, AT_RATE, Figure, RESIDENT, STEADY};
+use super::figures::{self, ADDED_BY_AUTH, ANONYMOUS, AT_RATE, Figure, NODES, RESIDENT, STEADY};
 use super::mode::Mode;
 use super::rows::Row;
 use super::targets::{Bound, Target};
@@ -81,7 +81,10 @@ pub(crate) fn evaluate(
         let mut add = |(name, value): Figure, samples: [&[Sample]; 2]| {
             let [etcd, quorate] =
                 samples.map(|samples| Spread::of(samples.iter().map(value).collect()));
-            let doubt = inconclusive(etcd, rounds).filter(|_| !STEADY.contains(&name));
+            let doubt = match name {
+                NODES => inconclusive_capacity(etcd, rounds),
+                _ => inconclusive(etcd, rounds).filter(|_| !STEADY.contains(&name)),
+            };
             lines.push(line(targets, row.name, name, etcd, quorate, doubt));
         };
         for figure in figures::of(row) {
@@ -160,6 +163,15 @@ fn inconclusive(etcd: Spread, rounds: usize) -> Option<String> {
             SPREAD_MAX * 100.0
         )
     })
+}
+
+/// The reason why the capacity is not evaluated, if there is one. Its rounds need not agree: two steps
+/// of the search already exceed [`SPREAD_MAX`].
+fn inconclusive_capacity(etcd: Spread, rounds: usize) -> Option<String> {
+    if rounds < ROUNDS_MIN {
+        return inconclusive(etcd, rounds);
+    }
+    (etcd.median == 0.0).then(|| "etcd carried no load; stop other work on this machine".to_owned())
 }
 
 /// The reason why the cost of auth is not evaluated, if there is one.
@@ -323,6 +335,23 @@ mod tests {
         assert_eq!(verdict_of([20.5, 25.9, 21.8]), Verdict::Met);
         assert_eq!(verdict_of([21.5, 26.6, 22.1]), Verdict::Missed);
         assert!(matches!(verdict_of([20.5, 25.5, 23.0]), Verdict::Inconclusive(_)));
+    }
+
+    #[test]
+    fn the_capacity_is_the_median_of_the_searches_unless_etcd_carried_nothing() {
+        let row = super::super::rows::ROWS.iter().find(|row| row.name == "capacity").unwrap();
+        let targets = [target("capacity", NODES, Bound::AtLeast(8.0), None)];
+        let searches = |found: [usize; 3]| Rounds {
+            full: vec![found.map(|nodes| Sample { nodes, ..Sample::default() }).to_vec()],
+            ..Rounds::new(1)
+        };
+        let judge = |etcd| {
+            let quorate = searches([20_000, 24_000, 50_000]);
+            verdict(&evaluate(&[row], &targets, &searches(etcd), &quorate, |_| true), NODES)
+        };
+        assert_eq!(judge([2500, 3000, 3900]), Verdict::Met);
+        assert_eq!(judge([2500, 3100, 3900]), Verdict::Missed);
+        assert!(matches!(judge([0, 0, 3900]), Verdict::Inconclusive(_)));
     }
 
     #[test]

@@ -11,10 +11,13 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::{Value, json};
 
 use super::traffic::{Action, Object, RESOURCES, Traffic};
-use super::{API_SERVERS, EVENT, KINDS, READ, WRITE};
+use super::{API_SERVERS, EVENT, READ, WRITE};
 use crate::common::Ready;
 use crate::load::{Outcome, Plan};
 use crate::proc;
+
+/// Those of the case. The program measures from the moment at which a request was due.
+const KINDS: &[&str] = &["write", "read", "event after the write was due"];
 
 /// The program's exit status if the cluster rejects calls or does not answer them in time.
 const OVERLOADED: i32 = 3;
@@ -42,13 +45,17 @@ pub(super) fn run(
     if let Some(endpoint) = plan.endpoints.iter().find(|endpoint| endpoint.starts_with("https:")) {
         bail!("{endpoint} uses TLS, and --go-client expects plain HTTP; leave out --go-client");
     }
+    ensure!(
+        !plan.access.target.has_credentials(),
+        "a user or a token is set, and --go-client expects a cluster without auth; leave out --go-client"
+    );
     let mut command = Command::new(program);
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().with_context(|| {
             format!("cannot start {}; `make tools` builds it as kubetraffic", program.display())
         })?;
     let outcome = converse(&mut child, &describe(traffic, from_cache, plan), ready);
-    // Its standard input is closed now, so the program ends even if it has not begun.
+    // Its standard input is closed now, which ends the program.
     let status = child.wait()?;
     ensure!(status.code() != Some(OVERLOADED), Overloaded);
     outcome.with_context(|| format!("{} ended with {status}", program.display()))
