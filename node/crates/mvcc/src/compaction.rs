@@ -118,6 +118,11 @@ impl Mvcc {
     pub fn is_compacting(&self) -> bool {
         !self.compactions.lock().is_empty()
     }
+
+    /// Whether a compaction waits for another.
+    pub fn has_compaction_backlog(&self) -> bool {
+        self.compactions.lock().has_backlog()
+    }
 }
 
 impl MvccWriter {

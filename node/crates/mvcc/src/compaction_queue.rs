@@ -105,6 +105,10 @@ impl Queue {
         self.scheduled.is_empty()
     }
 
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.scheduled.len() > 1
+    }
+
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch
     }

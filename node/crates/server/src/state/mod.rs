@@ -122,4 +122,9 @@ impl CurrentState {
     pub(crate) fn compactions_finished(&self) -> watch::Receiver<i64> {
         self.compacted.subscribe()
     }
+
+    /// Whether a request waits for the end of a compaction.
+    pub(crate) fn is_compaction_awaited(&self) -> bool {
+        self.compacted.receiver_count() > 0
+    }
 }

@@ -37,6 +37,14 @@ use crate::state::CurrentState;
 /// more than a few milliseconds, even if deleting a record takes long.
 const COMPACTION_STEP_MAX: Duration = Duration::from_millis(2);
 
+/// If clients wrote during a step of the hash, the hasher pauses for this many times as long. All
+/// members hash at the same moment, so a quorum would otherwise lack a core for as long as that takes.
+/// It does not pause while a request or another compaction waits.
+const HASH_PAUSE_FACTOR: u32 = 8;
+
+/// A step that takes longer has mostly waited for the disk or for a core.
+const HASH_PAUSE_MAX: Duration = Duration::from_millis(10);
+
 /// The applier's part that runs compactions.
 pub(crate) struct Compaction {
     pub pace: CompactionPace,
@@ -115,13 +123,20 @@ impl Compaction {
         }
         let mvcc = mvcc.clone();
         let lifecycle = self.lifecycle.clone();
+        let current = self.state.clone();
         let state = self.state.get();
         self.hasher = Some(self.runtime.spawn_blocking(move || {
             // A panic would leave the hash taken and all compactions waiting, so it stops the
             // member.
             let _guard = lifecycle.guard("the hash of a compaction");
+            let is_urgent = || current.is_compaction_awaited() || mvcc.has_compaction_backlog();
             loop {
+                let began = Instant::now();
+                let revision = mvcc.revision();
                 match mvcc.compaction_hash_step(HASH_STEP_RECORDS.size()) {
+                    Ok(true) if mvcc.revision() != revision && !is_urgent() => {
+                        std::thread::sleep(HASH_PAUSE_MAX.min(began.elapsed() * HASH_PAUSE_FACTOR));
+                    }
                     Ok(true) => {}
                     // The hash of the next compaction must wait until this one has deleted its
                     // records.
