@@ -59,7 +59,8 @@ impl AuditLog {
         let Some(settings) = &config.audit else { return Ok(Self(None)) };
         let log =
             audit::Log::open(settings.clone(), &config.member.cluster.name).with_context(|| {
-                format!("--audit-log-path: cannot write {}", settings.path.display())
+                let path = settings.path.display();
+                format!("--audit-log-path: cannot write {path}; name a file in a directory that this user may write")
             })?;
         Ok(Self(Some(log)))
     }
