@@ -27,6 +27,7 @@
 #   make images   OCI layouts of quorate and quorate-operator, at target/images
 #   make release  archives, .deb and .rpm for amd64 and arm64, at target/dist; ARGS="--quick amd64" builds faster;
 #                 QUORATE_SIGNING_KEY=FINGERPRINT signs the checksums with GnuPG
+#   make pgo      a profile of the member under load; with QUORATE_PGO=FILE, images and releases are optimised by it
 #   make image-etcd
 #                 the image with etcd's conventions, at target/images; needs the tools of `make release`
 #   make test-release
@@ -44,7 +45,7 @@
 # Tests are built for the whole workspace in one call. A single package, or programs without tests, would need other
 # features of the same libraries, and cargo would compile these once more.
 
-.PHONY: help run test test-all test-changed check docs qualify kube-scenarios test-profiles tools more simulate chaos-membership bench bench-size bench-operator bench-faults bench-backup image-etcd release test-release need-rust need-go
+.PHONY: help run test test-all test-changed check docs qualify kube-scenarios test-profiles tools more simulate chaos-membership bench bench-size bench-operator bench-faults bench-backup image-etcd pgo release test-release need-rust need-go
 .DEFAULT_GOAL := help
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
@@ -136,6 +137,9 @@ images: need-rust
 
 image-etcd: need-rust need-go
 	@cargo xtask images etcd
+
+pgo: need-rust need-go
+	@cargo xtask pgo
 
 release: need-rust need-go
 	@cargo xtask release $(ARGS)

@@ -33,6 +33,7 @@ use self::layout::{Config, Tree};
 use crate::release::bom::{self, Bom};
 use crate::release::checksums;
 use crate::release::crates::Linked;
+use crate::release::pgo::Profile;
 use crate::release::programs::{self, target};
 use crate::release::toolchain::Architecture;
 use crate::{Result, git, paths, release, steps};
@@ -336,17 +337,28 @@ fn build(package: &str, name: &str, profile: &str, clone: &Path, target: &Path) 
     // clone.
     let homes = cargo_home().map(|home| (home, "/cargo"));
     let prefixes = [(clone.to_owned(), "/quorate"), (target.to_owned(), "/target")];
-    let flags: Vec<String> = prefixes
+    let mut flags: Vec<String> = prefixes
         .into_iter()
         .chain(homes)
         .map(|(from, to)| format!("--remap-path-prefix={}={to}", from.display()))
         .collect();
+    let host = Architecture::host()?;
+    let pgo = Profile::of(host, profile)?.filter(|_| package == programs::MEMBER);
+    let mut built = target.to_owned();
+    if let Some(pgo) = &pgo {
+        flags.extend(pgo.rust_flags());
+        // As in the recorded build: the option changes the hashes in the symbols.
+        cargo.args(["--target", &host.triple()]);
+        built.push(host.triple());
+    }
     cargo
         .current_dir(clone)
         .env("CARGO_TARGET_DIR", target)
         .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\u{1f}"));
     steps::step(&format!("build {name}"), &mut cargo)?;
-    Ok(target.join(profile).join(name))
+    let program = built.join(profile).join(name);
+    pgo.map_or(Ok(()), |pgo| pgo.check_used_by(&program))?;
+    Ok(program)
 }
 
 /// Builds the same commit in a clone in another directory.

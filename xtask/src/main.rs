@@ -78,6 +78,7 @@ fn run(arguments: &[String]) -> Result<()> {
         "tools" => tools::command(rest),
         "images" => images::command(rest),
         "release" => release::command(rest),
+        "pgo" => release::pgo::command(rest),
         "sign" => release::checksums::command(rest),
         "check" => check::command(),
         "ci" => suites::command(rest),
@@ -94,7 +95,7 @@ fn run(arguments: &[String]) -> Result<()> {
             Ok(())
         }
         other => Err(format!(
-            "unknown command {other:?}, expected one of tools, images, release, sign, check, ci, changed, more, qualify, bench-operator, tidy, docs, crds, bless, help"
+            "unknown command {other:?}, expected one of tools, images, release, pgo, sign, check, ci, changed, more, qualify, bench-operator, tidy, docs, crds, bless, help"
         )),
     }
 }
@@ -104,12 +105,14 @@ cargo xtask COMMAND
 
   tools [NAME..]  build etcd and its tools, kube-apiserver, kube-controller-manager, kubectl and helm into the
                   user's cache and link them in target/tools (= make tools). Names: etcd, benchmark, history,
-                  etcd-common, kube, helm, kubeload; built only if named: kube-node, containerd, coredns,
+                  kubetraffic, etcd-common, kube, helm, kubeload; built only if named: kube-node, containerd, coredns,
                   applications, postgresql, jetcd, etcd-client, release-5da4480, release-6400519,
                   release-b1b9fe91, and those with the name of a long suite;
                   --core and --large select the tools of these tiers of `ci`
   images [NAME..] write an OCI layout and a tar of quorate and quorate-operator to target/images (= make images);
                   QUORATE_VERSION sets the version and the tag; --twice builds again in a clone and compares
+  pgo             record a profile of the member under load (= make pgo); with QUORATE_PGO=FILE, release and
+                  images optimise the member by it
   release [ARCH..] write archives, .deb and .rpm for amd64 and arm64 to target/dist (= make release);
                   --quick builds without optimisation; here and for images, QUORATE_SIGNING_KEY names a key
                   of GnuPG that signs the checksums

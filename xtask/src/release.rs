@@ -5,6 +5,7 @@
 //! target/dist/quorate_0.1.0_amd64.deb             replaces etcd-server and etcd-client
 //! target/dist/quorate-0.1.0-1.x86_64.rpm          replaces etcd
 //! target/dist/quorate-v0.1.0-linux-amd64.PROGRAM.cdx.json   a bill of materials
+//! target/dist/quorate-v0.1.0-linux-amd64.profdata   the profile of `pgo`, if one was used
 //! target/dist/SHA256SUMS, SHA256SUMS.asc
 //! ```
 //!
@@ -18,11 +19,13 @@ pub(crate) mod crates;
 mod help;
 mod licenses;
 mod packages;
+pub(crate) mod pgo;
 pub(crate) mod programs;
 pub(crate) mod toolchain;
 
 use self::help::Help;
 use self::packages::Packer;
+use self::pgo::Profile;
 use self::toolchain::{Architecture, Toolchain};
 use crate::{Result, git};
 
@@ -48,7 +51,21 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     let etcd_version = programs::etcd_version()?;
     let time_s = commit_time_s()?;
     let output = programs::target().join("dist");
+    let pgo = Profile::of(host, profile)?.filter(|_| architectures.contains(&host));
+    if pgo.as_ref().is_some_and(|pgo| pgo.is_in(&output)) {
+        return Err(format!(
+            "QUORATE_PGO names a file in {}, which a release clears; copy the file to another directory",
+            output.display()
+        ));
+    }
     packages::recreate(&output)?;
+    if let Some(pgo) = pgo {
+        pgo.copy_to(&output.join(format!(
+            "quorate-v{version}-linux-{}.{}",
+            host.name,
+            pgo::EXTENSION
+        )))?;
+    }
     // A cross-built program does not run here, and the help is the same on every architecture.
     let host_profile = if architectures.contains(&host) { profile } else { "quick" };
     let of_host = programs::build(host, host_profile)?;
@@ -72,7 +89,7 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
         packer.rpm()?;
         packer.boms()?;
     }
-    checksums::write(&output, &[".tar.gz", ".deb", ".rpm", bom::EXTENSION])?;
+    checksums::write(&output, &[".tar.gz", ".deb", ".rpm", bom::EXTENSION, pgo::EXTENSION])?;
     println!("release: {}", output.display());
     Ok(())
 }

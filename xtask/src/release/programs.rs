@@ -9,6 +9,7 @@ use std::process::Command;
 use super::bom::Bom;
 use super::crates::Linked;
 use super::licenses;
+use super::pgo::Profile;
 use super::toolchain::{Architecture, Toolchain};
 use crate::{Result, paths, steps};
 
@@ -16,7 +17,9 @@ use crate::{Result, paths, steps};
 const FEATURES: &str = "opentelemetry";
 
 /// The packages of the programs in Rust. Each is built alone, so that it has only its own features.
-const PACKAGES: [&str; 2] = ["quorate", "quorate-backup"];
+const PACKAGES: [&str; 2] = [MEMBER, "quorate-backup"];
+
+pub(crate) const MEMBER: &str = "quorate";
 
 /// The Go module that pins the version of etcd's tools.
 const ETCD_MODULE: &str = "tests/tools/etcd";
@@ -57,13 +60,19 @@ pub(crate) fn build(architecture: Architecture, profile: &str) -> Result<Program
             .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
     }
     build_etcd_tools(architecture, &folder)?;
+    let pgo = Profile::of(architecture, profile)?;
+    // Both programs have the same flags, so that they share their compiled libraries.
+    let flags = pgo.as_ref().map_or_else(Vec::new, Profile::rust_flags);
     for (package, linked) in PACKAGES.into_iter().zip(&linked) {
-        build_package(package, architecture, profile, &toolchain)?;
+        build_package(package, architecture, profile, &toolchain, &flags)?;
         // Debug information has paths of this machine. Backtraces and profiles need the symbol table.
         let program = folder.join(package);
         let mut strip = Command::new(toolchain.program("strip"));
         strip.args(["--strip-debug", "--remove-section=.note.gnu.build-id", "-o"]);
         steps::output(strip.arg(&program).arg(built.join(package)))?;
+        if let Some(pgo) = pgo.as_ref().filter(|_| package == MEMBER) {
+            pgo.check_used_by(&program)?;
+        }
         toolchain.check_libraries(&program)?;
         check_paths(&program, &toolchain)?;
         programs.boms.push(Bom::of_rust(package, &program, linked)?);
@@ -74,9 +83,15 @@ pub(crate) fn build(architecture: Architecture, profile: &str) -> Result<Program
     Ok(programs)
 }
 
+/// Builds only the member, as for a release but with further flags of the compiler.
+pub(super) fn build_member(architecture: Architecture, flags: &[String]) -> Result<PathBuf> {
+    build_package(MEMBER, architecture, "release", &Toolchain::ensure(architecture)?, flags)?;
+    Ok(target().join(architecture.triple()).join("release").join(MEMBER))
+}
+
 /// Cargo's flags that select a package with its released features.
 pub(crate) fn selection(package: &str) -> Vec<String> {
-    let features = (package == "quorate").then(|| format!("--features={FEATURES}"));
+    let features = (package == MEMBER).then(|| format!("--features={FEATURES}"));
     [format!("--package={package}")].into_iter().chain(features).collect()
 }
 
@@ -113,6 +128,7 @@ fn build_package(
     architecture: Architecture,
     profile: &str,
     toolchain: &Toolchain,
+    more_flags: &[String],
 ) -> Result<()> {
     let triple = architecture.triple();
     let gcc = toolchain.program("gcc");
@@ -121,6 +137,7 @@ fn build_package(
     for (from, to) in machine_paths(toolchain) {
         flags.push(format!("--remap-path-prefix={}={to}", from.display()));
     }
+    flags.extend_from_slice(more_flags);
     let mut cargo = steps::cargo(&["build", "--bin", package]);
     cargo
         .args(selection(package))

@@ -296,6 +296,16 @@ impl Member {
     }
 }
 
+impl Drop for Cluster {
+    /// The members are killed, except instrumented ones (`make pgo`): those write their counters only
+    /// when they exit by themselves.
+    fn drop(&mut self) {
+        if std::env::var_os("LLVM_PROFILE_FILE").is_some() {
+            self.stop();
+        }
+    }
+}
+
 impl Drop for Member {
     fn drop(&mut self) {
         self.kill();
