@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raftpb::conf::{Change, decode_conf_change};
 use raftpb::{ConfChangeType, Entry, EntryType, HardState};
 
-use crate::{Error, Member, MemberId};
+use crate::{Error, Member, MemberId, newer};
 
 /// The log of a member, as read from its disk.
 #[derive(Clone, Copy, Debug)]
@@ -49,7 +49,8 @@ pub struct ForcedLog {
 ///
 /// # Errors
 /// [`Error::IdNotFound`] if this member is not in the log, because it was removed or the log is
-/// empty. [`Error::LogEndsEarly`]. Invalid conf changes.
+/// empty. [`Error::LogEndsEarly`]. Invalid conf changes. [`Error::Newer`] if this program would stop
+/// before the new entries: etcd would then apply them unasked, and remove the healthy members.
 pub fn force_new_cluster(
     log: &Log<'_>,
     local_id: MemberId,
@@ -69,6 +70,7 @@ pub fn force_new_cluster(
     let kept = log.entries.partition_point(|entry| entry.index <= end);
     let entries = &log.entries[..kept];
     let applied = entries.partition_point(|entry| entry.index <= log.applied);
+    newer::check_entries(&entries[applied..])?;
     let members = members_after(log.members, &entries[applied..])?;
     let is_learner = *members.get(&local_id).ok_or(Error::IdNotFound)?;
 

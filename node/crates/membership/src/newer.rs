@@ -1,5 +1,9 @@
 //! The refusal of data and clusters of a newer etcd than this program implements (decision 79).
 
+use api::etcdserverpb::InternalRaftRequest;
+use prost::Message as _;
+use raftpb::{Entry, EntryType};
+
 use crate::{Error, Version};
 
 /// The newest cluster version and storage version that this program implements.
@@ -24,6 +28,17 @@ pub fn check(kind: &str, version: &Version) -> Result<(), Error> {
         "the data has the {kind} version {version}, but this program supports at most {SERIES_MAX}: {}",
         way_back(version)
     )))
+}
+
+/// Checks entries that the database has not applied: one of them may raise the cluster version.
+///
+/// # Errors
+/// [`Error::Newer`], with the way back.
+pub(crate) fn check_entries(entries: &[Entry]) -> Result<(), Error> {
+    let normal = entries.iter().filter(|entry| entry.entry_type() == EntryType::EntryNormal);
+    let requests = normal.filter_map(|entry| InternalRaftRequest::decode(entry.data.clone()).ok());
+    let mut versions = requests.filter_map(|request| request.cluster_version_set?.ver.parse().ok());
+    versions.try_for_each(|version| check("cluster", &version))
 }
 
 /// What the owner of a cluster of this newer version can do. Only etcd of that version can lower it.

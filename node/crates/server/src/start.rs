@@ -481,6 +481,7 @@ fn start_transport(
         state: shared.state.clone(),
         progress: shared.progress.clone(),
         stats: shared.stats.clone(),
+        lifecycle: shared.lifecycle.clone(),
     };
     let members = shared.state.get().cluster.get();
     let id = members.local_id();

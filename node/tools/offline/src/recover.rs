@@ -180,6 +180,9 @@ fn write(
         paths.data_dir.display()
     );
     let alone = force_new_cluster(&now.as_log(), now.member, options.uncommitted).map_err(|error| {
+        if let membership::Error::Newer(_) = error {
+            return anyhow::anyhow!("member {}: {error}. Nothing was changed", now.member);
+        }
         anyhow::anyhow!(
             "member {}: {error}: according to its own log it is not a member, so its data is not that of the cluster. Nothing was changed",
             now.member

@@ -39,6 +39,8 @@ pub enum Error {
         "the database {file}, received from a leader, cannot be used: {reason}. It was not installed. If this member does not start because of it and the others have a quorum, replace it by running `quorate repair --force` with its settings"
     )]
     Received { file: PathBuf, reason: String },
+    #[error("the leader's database was not installed: {0}")]
+    ReceivedNewer(String),
     #[error(
         "the log in {wal} ends at index {last}, but the database {db} has applied index {applied}: log files are missing. Restore them if you can. {remedy}"
     )]

@@ -38,6 +38,9 @@ pub(crate) fn new_cluster(
     };
     let alone = force_new_cluster(&log, id, Uncommitted::Drop).map_err(|error| match error {
         membership::Error::IdNotFound => Error::NotListed { id, wal: config.storage.wal_dir() },
+        membership::Error::Newer(reason) => {
+            Error::Newer { db: config.storage.database_path(), reason }
+        }
         error => Error::Membership(error),
     })?;
     tracing::warn!(

@@ -96,6 +96,11 @@ fn open_received(
     let opened = open_backend_at(disk, &config.storage, received);
     let (backend, writer, committer) = opened.map_err(|error| unusable(error.to_string()))?;
     check_index(&backend, index).map_err(&unusable)?;
+    if let Err(membership::Error::Newer(reason)) =
+        membership::store::check_not_newer(&backend.view())
+    {
+        return Err(Error::ReceivedNewer(reason));
+    }
     read_all(config, writer, committer, arrived).map_err(|error| unusable(error.to_string()))
 }
 

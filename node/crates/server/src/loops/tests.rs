@@ -874,6 +874,7 @@ fn a_snapshot_is_received_from_a_member_or_the_present_leader() {
         state: shared.state.clone(),
         progress: shared.progress.clone(),
         stats: Arc::default(),
+        lifecycle: shared.lifecycle.clone(),
     };
     let refusal = |from: MemberId, term: u64, voters: &[MemberId]| {
         let conf_state =

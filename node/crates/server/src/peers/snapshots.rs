@@ -10,6 +10,8 @@ use metrics::size_text;
 use rafthttp::{BoxFuture, SnapshotStore, SnapshotWriter};
 use raftpb::{MemberId, Message, Snapshot};
 
+use crate::bootstrap;
+use crate::loops::lifecycle::Lifecycle;
 use crate::loops::raft_inbox::RaftInbox;
 use crate::loops::received_databases::{Incoming, ReceivedDatabases, Rejected};
 use crate::metrics::stats::Stats;
@@ -24,6 +26,7 @@ pub struct ReceivedSnapshots {
     pub state: Arc<CurrentState>,
     pub progress: Arc<RaftProgress>,
     pub stats: Arc<Stats>,
+    pub lifecycle: Arc<Lifecycle>,
 }
 
 /// Why a snapshot is rejected before its database is read.
@@ -86,6 +89,7 @@ impl SnapshotStore for ReceivedSnapshots {
         }
         let databases = self.databases.clone();
         let stats = self.stats.clone();
+        let lifecycle = self.lifecycle.clone();
         let id = self.id;
         let snapshot = message.snapshot.clone().unwrap_or_default();
         Box::pin(async move {
@@ -102,6 +106,7 @@ impl SnapshotStore for ReceivedSnapshots {
                 id,
                 began,
                 stats,
+                lifecycle,
             };
             Ok(Box::new(receiving) as Box<dyn SnapshotWriter>)
         })
@@ -116,6 +121,7 @@ struct Receiving {
     id: MemberId,
     began: Instant,
     stats: Arc<Stats>,
+    lifecycle: Arc<Lifecycle>,
 }
 
 impl Receiving {
@@ -157,7 +163,17 @@ impl SnapshotWriter for Receiving {
             let databases = self.databases.clone();
             let id = self.id;
             let snapshot = self.snapshot.clone();
-            let path = blocking(move || databases.finish(receiver, &snapshot, id)).await?;
+            let lifecycle = self.lifecycle.clone();
+            let finish = move || {
+                databases.finish(receiver, &snapshot, id).inspect_err(|rejected| {
+                    // As at the entry that raises the version. Otherwise the leader would send its
+                    // whole database again and again.
+                    if let Rejected::Unusable(bootstrap::Error::ReceivedNewer(_)) = rejected {
+                        lifecycle.fatal(rejected.to_string());
+                    }
+                })
+            };
+            let path = blocking(finish).await?;
             self.stats.database_synced.observe(syncing.elapsed());
             self.stats.database_saved.observe(self.began.elapsed());
             tracing::info!(path = %path.display(), bytes, size = size_text(bytes), "saved database snapshot to disk");

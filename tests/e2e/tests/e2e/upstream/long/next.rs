@@ -118,7 +118,49 @@ fn its_directories_are_refused_unchanged_and_accepted_after_the_downgrade() {
 
 #[test]
 fn a_member_that_has_missed_the_rise_of_the_version_stops_and_leaves_its_directory_to_etcd() {
-    let Some(mut cluster) = start(&[Kind::Quorate, Kind::Etcd, Kind::Etcd], &[]) else { return };
+    let Some(mut cluster) = miss_the_rise(&[]) else { return };
+    let member = &mut cluster.members[0];
+    assert_start_is_refused(member, "sets the cluster version to 3.8.0");
+
+    // The entry is in its log now. After a forced start, etcd would remove the other members.
+    member.flags.push("--force-new-cluster".to_owned());
+    assert_start_is_refused(member, "the data has the cluster version 3.8.0");
+    member.flags.pop();
+    let (id, cluster_id) = ids_in_log(member);
+    let mut recover = Command::new(quorate());
+    recover.args(["util", "recover", "--data-dir"]).arg(&member.data_dir);
+    recover.args([format!("--member-id={id}"), format!("--cluster-id={cluster_id}")]);
+    assert_refused(&mut recover, "the data has the cluster version 3.8.0");
+
+    exchange(member, Kind::Etcd);
+    await_all(&cluster, THEIRS);
+    put(&cluster.members[0], "kept");
+    assert_has(&cluster.members[1], &["kept"]);
+}
+
+#[test]
+fn a_member_that_receives_a_database_of_the_next_version_stops() {
+    let Some(mut cluster) = miss_the_rise(SNAPSHOTS) else { return };
+    outrun_the_log(&cluster.members[1..]);
+    let member = &mut cluster.members[0];
+    assert_start_is_refused(member, "the leader's database was not installed");
+    exchange(member, Kind::Etcd);
+    await_all(&cluster, THEIRS);
+}
+
+/// The IDs of the member and of its cluster, as its last start has logged them.
+fn ids_in_log(member: &Member) -> (String, String) {
+    let log = member.log_text();
+    let field = |name: &str| {
+        let (_, rest) = log.rsplit_once(&format!("\"{name}\":\"")).expect("it is logged");
+        rest.split('"').next().unwrap_or_default().to_owned()
+    };
+    (field("local-member-id"), field("cluster-id"))
+}
+
+/// A cluster of the next version whose first member is Quorate, and was stopped before the version rose.
+fn miss_the_rise(flags: &[&str]) -> Option<Cluster> {
+    let mut cluster = start(&[Kind::Quorate, Kind::Etcd, Kind::Etcd], flags)?;
     await_all(&cluster, OURS);
     move_leader(&cluster, 1);
     let member = &mut cluster.members[0];
@@ -127,10 +169,7 @@ fn a_member_that_has_missed_the_rise_of_the_version_stops_and_leaves_its_directo
     let announcement = Announcement::at(&member.peer_url);
     await_version(&cluster.members[1], THEIRS);
     drop(announcement);
-    let member = &mut cluster.members[0];
-    assert_start_is_refused(member, "sets the cluster version to 3.8.0");
-    exchange(member, Kind::Etcd);
-    await_all(&cluster, THEIRS);
+    Some(cluster)
 }
 
 #[test]
