@@ -121,12 +121,12 @@ fn a_member_that_has_missed_the_rise_of_the_version_stops_and_leaves_its_directo
     let Some(mut cluster) = miss_the_rise(&[]) else { return };
     let member = &mut cluster.members[0];
     assert_start_is_refused(member, "sets the cluster version to 3.8.0");
+    let (id, cluster_id) = ids_in_log(member);
 
     // The entry is in its log now. After a forced start, etcd would remove the other members.
     member.flags.push("--force-new-cluster".to_owned());
     assert_start_is_refused(member, "the data has the cluster version 3.8.0");
     member.flags.pop();
-    let (id, cluster_id) = ids_in_log(member);
     let mut recover = Command::new(quorate());
     recover.args(["util", "recover", "--data-dir"]).arg(&member.data_dir);
     recover.args([format!("--member-id={id}"), format!("--cluster-id={cluster_id}")]);
