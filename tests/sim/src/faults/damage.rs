@@ -3,6 +3,7 @@
 //! In the database only the first bytes of a page are damaged. etcd's format has no checksum for keys
 //! and values, so only a comparison of the members' hashes can find a change of these.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -51,12 +52,19 @@ fn files(disk: &MemDisk, folder: &str, extension: &str) -> Vec<PathBuf> {
 }
 
 fn choose_byte(world: &World, disk: &MemDisk, path: &Path) -> Option<u64> {
-    let chunks = disk.written(disk.inode(path).ok()?.number);
+    let file = disk.open(path, OpenMode::Read).ok()?;
+    let read = |chunk: &Range<u64>| {
+        let mut bytes = vec![0; (chunk.end - chunk.start) as usize];
+        file.read_exact_at(&mut bytes, chunk.start).ok().map(|()| bytes)
+    };
+    let mut chunks = disk.written(disk.inode(path).ok()?.number);
+    // The log has zeros ahead of its records.
+    let is_zeros = |bytes: Vec<u8>| bytes.iter().all(|byte| *byte == 0);
+    while chunks.pop_if(|chunk| read(chunk).is_some_and(is_zeros)).is_some() {}
     // Often the last one, where damage resembles a torn write.
     let first = if world.one_in(3) { chunks.len().checked_sub(1)? } else { 0 };
     let chunk = chunks.get(world.between(first as u64..chunks.len() as u64) as usize)?;
-    let mut bytes = vec![0; (chunk.end - chunk.start) as usize];
-    disk.open(path, OpenMode::Read).ok()?.read_exact_at(&mut bytes, chunk.start).ok()?;
+    let bytes = read(chunk)?;
     if path == Path::new(DATABASE) {
         // Otherwise the chunk continues a large page.
         let is_page = bytes.starts_with(&(chunk.start / bytes.len() as u64).to_le_bytes());

@@ -63,6 +63,10 @@ impl Logs {
     ) -> bool {
         let log = self.members.entry(machine).or_default();
         let unsynced = log.unsynced.entry(file).or_default();
+        // Zeros ahead of the records.
+        if !unsynced.has(offset) && bytes.iter().all(|byte| *byte == 0) {
+            return false;
+        }
         // A start copies a segment with a torn tail, and writes one again from its beginning if its
         // sync has failed.
         let is_repeated = path.ends_with(".wal") && unsynced.has(offset);
