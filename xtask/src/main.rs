@@ -78,7 +78,7 @@ fn run(arguments: &[String]) -> Result<()> {
         "tools" => tools::command(rest),
         "images" => images::command(rest),
         "release" => release::command(rest),
-        "pgo" => release::pgo::command(rest),
+        "pgo" => release::training::command(rest),
         "sign" => release::checksums::command(rest),
         "check" => check::command(),
         "ci" => suites::command(rest),

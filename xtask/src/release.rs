@@ -22,6 +22,7 @@ mod packages;
 pub(crate) mod pgo;
 pub(crate) mod programs;
 pub(crate) mod toolchain;
+pub(crate) mod training;
 
 use self::help::Help;
 use self::packages::Packer;
