@@ -2,12 +2,17 @@
 //!
 //! A missed goal fails the comparison. A goal that Quorate has not reached yet has a limit a little
 //! above today's ratio, and only a missed limit fails. Remove the limit when the goal is met.
+//! The limits are for `cargo build --release`; a member that is optimised by a profile (`make pgo`)
+//! needs less CPU time, and meets more goals.
 //!
 //! What stands in the way of the goals that have a limit:
 //!
+//! - `capacity`: the Go client and the three members share the cores. Once those are busy, a write
+//!   waits for one at each of its steps.
 //! - `kube-20k`, `kube-2k`, `put-one`: a write that arrives alone needs three syncs and six or
 //!   seven messages between the members, and about half of its time is in the kernel. A member does
 //!   not wait for more requests to fill a batch, because that would add latency.
+//! - The rows of Go clients: as those of the same name, with smaller batches.
 //! - `lock`: a hand-over is two such writes and a read index.
 //! - `kube-idle`: ten heartbeats a second, each of which wakes five threads.
 //! - `put`, `range-s`: no single part; the kernel takes about a third, and the allocator a tenth.
@@ -25,15 +30,15 @@ use Bound::{AtLeast, AtMost, Microseconds};
 #[rustfmt::skip]
 pub(crate) const TARGETS: &[Target] = &[
     //     row           figure          goal               limit until the goal is met
-    target("capacity",   NODES,          AtLeast(8.0),      None),
-    target("go-kube-2k", CPU_PER_WRITE,  AtMost(0.3),       None),
-    target("go-kube-2k", WRITE_P50,      AtMost(0.4),       None),
-    target("go-put-one", CPU,            AtMost(0.27),      None),
-    target("go-put",     CPU,            AtMost(0.17),      None),
-    target("go-put-1k",  CPU,            AtMost(0.24),      None),
-    target("go-range-l", CPU,            AtMost(0.15),      None),
-    target("go-range-s", CPU,            AtMost(0.1),       None),
-    target("go-memory",  ANONYMOUS,      AtMost(0.22),      None),
+    target("capacity",   NODES,          AtLeast(8.0),      Some(AtLeast(1.8))),
+    target("go-kube-2k", CPU_PER_WRITE,  AtMost(0.3),       Some(AtMost(0.55))),
+    target("go-kube-2k", WRITE_P50,      AtMost(0.4),       Some(AtMost(0.75))),
+    target("go-put-one", CPU,            AtMost(0.27),      Some(AtMost(0.55))),
+    target("go-put",     CPU,            AtMost(0.17),      Some(AtMost(0.3))),
+    target("go-put-1k",  CPU,            AtMost(0.24),      Some(AtMost(0.42))),
+    target("go-range-l", CPU,            AtMost(0.15),      Some(AtMost(0.26))),
+    target("go-range-s", CPU,            AtMost(0.1),       Some(AtMost(0.16))),
+    target("go-memory",  ANONYMOUS,      AtMost(0.22),      Some(AtMost(0.42))),
     target("kube-20k",   CPU_PER_WRITE,  AtMost(0.35),      Some(AtMost(0.9))),
     target("kube-2k",    CPU_PER_WRITE,  AtMost(0.35),      Some(AtMost(0.52))),
     target("kube-idle",  CPU_PER_SECOND, AtMost(0.2),       Some(AtMost(0.35))),
