@@ -41,7 +41,7 @@ profile=(--quick)
 if [ "$target/x86_64-unknown-linux-gnu/release/released/quorate" -nt "$target/x86_64-unknown-linux-gnu/quick/released/quorate" ]; then
     profile=()
 fi
-cargo xtask images "${profile[@]}" etcd
+QUORATE_PGO=${QUORATE_PGO:-$(find "$target/dist" -name '*.profdata')} cargo xtask images "${profile[@]}" etcd
 
 work=$(mktemp -d)
 cgroup=$(findmnt --types cgroup2 --first-only --noheadings --output TARGET) || fail "systemd needs cgroup v2"

@@ -1,10 +1,10 @@
 //! [`Wal`], the writer of the log.
 //!
 //! All records saved since the last sync are written with one pwrite after the last record,
-//! followed by one fdatasync; `zeros` may write more zeros between the two. Before a new segment begins, the old one is truncated at its last
-//! byte and synced, so only the last segment has zeros after its records. The new one is
-//! preallocated under its temporary name, gets its first records, is synced and renamed, and the
-//! directory is synced.
+//! followed by one fdatasync; `zeros` may write more zeros between the two. Before a new segment
+//! begins, the old one is truncated at its last byte and synced, so only the last segment has zeros
+//! after its records. The new one is preallocated under its temporary name, gets its first records,
+//! is synced and renamed, and the directory is synced.
 //!
 //! After a failed write or sync the log tries to truncate the last segment to its synced part, and
 //! rejects all further calls.
