@@ -42,7 +42,7 @@ pub(super) fn run(
     plan: &Plan,
     ready: Ready<'_>,
 ) -> Result<Outcome> {
-    if let Some(endpoint) = plan.endpoints.iter().find(|endpoint| endpoint.starts_with("https:")) {
+    if let Some(endpoint) = plan.endpoints.iter().find(|endpoint| connect::has_tls(endpoint)) {
         bail!("{endpoint} uses TLS, and --go-client expects plain HTTP; leave out --go-client");
     }
     ensure!(
