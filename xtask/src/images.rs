@@ -30,6 +30,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use self::layout::{Config, Tree};
+use crate::paths::read;
 use crate::release::bom::{self, Bom};
 use crate::release::checksums;
 use crate::release::crates::Linked;
@@ -435,10 +436,6 @@ fn architecture() -> Result<&'static str> {
         "aarch64" => Ok("arm64"),
         other => Err(format!("cannot build images on {other}, expected x86_64 or aarch64")),
     }
-}
-
-fn read(file: &Path) -> Result<Vec<u8>> {
-    fs::read(file).map_err(|error| format!("cannot read {}: {error}", file.display()))
 }
 
 #[cfg(test)]

@@ -39,6 +39,11 @@ pub(crate) fn fingerprint<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u64 
     hash
 }
 
+/// Reads a file; the error names it.
+pub(crate) fn read(file: &Path) -> Result<Vec<u8>> {
+    std::fs::read(file).map_err(|error| format!("cannot read {}: {error}", file.display()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::fingerprint;

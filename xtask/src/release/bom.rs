@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::crates::Linked;
+use crate::paths::read;
 use crate::{Result, paths, steps};
 
 pub(crate) const EXTENSION: &str = "cdx.json";
@@ -203,8 +204,4 @@ fn debian_package(path: &str, contents: &[u8]) -> Option<Value> {
     let url = package_url("deb", &format!("{vendor}/{name}"), version);
     let url = format!("{url}?arch={architecture}&distro={vendor}-{release}&upstream={source}");
     Some(library(&url, name, version))
-}
-
-fn read(file: &Path) -> Result<Vec<u8>> {
-    fs::read(file).map_err(|error| format!("cannot read {}: {error}", file.display()))
 }

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use super::toolchain::Architecture;
 use crate::Result;
+use crate::paths::read;
 
 pub(super) const EXTENSION: &str = "profdata";
 
@@ -87,10 +88,6 @@ fn symbols(file: &[u8]) -> BTreeSet<&[u8]> {
         Some(&file[start..start + end + END_BYTES])
     });
     symbols.collect()
-}
-
-fn read(file: &Path) -> Result<Vec<u8>> {
-    fs::read(file).map_err(|error| format!("cannot read {}: {error}", file.display()))
 }
 
 #[cfg(test)]
