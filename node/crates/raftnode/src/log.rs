@@ -27,7 +27,7 @@ pub const LOG_BYTES_MAX: u64 = 8 << 20;
 
 /// Entries that connected followers still need may use this many times the limit. Beyond it, slow
 /// followers get their entries from the WAL.
-const NEEDED_FACTOR: u64 = 8;
+const NEEDED_FACTOR: u64 = 16;
 
 /// Limit for one read from the WAL: four full messages.
 const FETCH_BYTES_MAX: u64 = 4 << 20;

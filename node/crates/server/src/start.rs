@@ -70,7 +70,7 @@ use crate::state::{CurrentState, State};
 /// Bytes of applied entries that stay in memory although no active follower needs them. For a
 /// follower that was away for longer, entries are read from the files of the log, which is not
 /// slower. The limit is low because this is the largest part of the memory of an idle member.
-static LOG_BYTES_MAX: Limit = Limit::new("server::LOG_BYTES_MAX", 2 << 20);
+static LOG_BYTES_MAX: Limit = Limit::new("server::LOG_BYTES_MAX", 1 << 20);
 
 /// A request for a read index without a response is sent again after this time (etcd
 /// `readIndexRetryTime`).
