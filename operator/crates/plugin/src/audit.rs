@@ -29,7 +29,11 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
     let kubectl = Kubectl::with(flags.kubectl.given());
     let cluster = kubectl.cluster(&flags.name)?;
     let members = cluster.own(&kubectl.members(false)?);
-    ensure!(!members.is_empty(), "{} has no members whose logs could be read", flags.name);
+    ensure!(
+        !members.is_empty(),
+        "{0} has no members, expected at least one with an audit log; run `kubectl quorate status {0}` for the reason",
+        flags.name
+    );
     let arguments = flags.query.arguments();
     let mut report = Report::new(&flags.query);
     let mut failures = Vec::new();

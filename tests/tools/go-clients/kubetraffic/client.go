@@ -105,7 +105,8 @@ func (c *client) apply(event *clientv3.Event) {
 		fail("the watcher of %s received revision %d after %d", c.resource.Prefix, event.Kv.ModRevision, c.revision)
 	}
 	if (event.PrevKv == nil) != c.load.ReadsFromCache {
-		fail("an event of %s lacks a previous value that was requested, or has one that was not", c.resource.Prefix)
+		fail("an event of %s has a previous value: %t, expected %t; run only one load at a time, and nothing else that compacts",
+			c.resource.Prefix, event.PrevKv != nil, !c.load.ReadsFromCache)
 	}
 	number := uint64(math.MaxUint64)
 	if len(event.Kv.Value) >= 8 {
