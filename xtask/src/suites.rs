@@ -69,6 +69,7 @@ const ONLY_LONG: &[(&str, &str)] = &[
     ("conformance", "users::"),
     ("kubetest", "long_migration::"),
     ("kubetest", "shards::"),
+    ("kubetest", "soak::hours_"),
     ("kubetest", "thousand::"),
 ];
 

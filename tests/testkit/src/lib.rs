@@ -7,6 +7,7 @@
 //! If a program is missing, a test reports this with [`report_skipped_test`] and returns.
 
 pub mod cluster;
+pub mod disk;
 pub mod member;
 pub mod memory;
 pub mod metrics;
@@ -22,10 +23,11 @@ pub mod wait;
 pub mod writers;
 
 pub use cluster::{Cluster, Spec};
+pub use disk::SyncDelay;
 pub use member::{Kind, Member, initial_cluster, launch};
 pub use metrics::{metric, required_metric};
 pub use process::Process;
-pub use released::Release;
+pub use released::{Release, VERSION, later_version};
 pub use rng::Rng;
 pub use rustix::process::Signal;
 pub use tools::{Etcdctl, quorate, report_skipped_test, tool};

@@ -24,10 +24,15 @@ pub fn required_metric(endpoint: &str, name: &str) -> f64 {
 /// The page `/metrics` of a port without TLS, or as much of it as arrives: a member that is at a
 /// limit may close the connection.
 pub fn of(endpoint: &str) -> String {
+    get(endpoint, "/metrics")
+}
+
+/// As [`of`], for another page of that port, such as `/readyz`.
+pub fn get(endpoint: &str, path: &str) -> String {
     let mut socket = TcpStream::connect(endpoint).expect("the member listens");
     socket.set_read_timeout(Some(READ_TIMEOUT)).expect("the timeout is valid");
     // A response in HTTP/1.0 has no chunks, which could end in the middle of a line.
-    let request = format!("GET /metrics HTTP/1.0\r\nHost: {endpoint}\r\n\r\n");
+    let request = format!("GET {path} HTTP/1.0\r\nHost: {endpoint}\r\n\r\n");
     socket.write_all(request.as_bytes()).expect("the request is sent");
     let mut response = Vec::new();
     let _ = socket.read_to_end(&mut response);

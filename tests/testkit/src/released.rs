@@ -9,6 +9,15 @@ use serde_json::Value;
 
 use crate::tools::{tool, workspace};
 
+/// The version of this build.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The minor version that is `count` after that of this build, for tests of upgrades.
+pub fn later_version(count: u32) -> String {
+    let minor: u32 = env!("CARGO_PKG_VERSION_MINOR").parse().expect("cargo has checked it");
+    format!("{}.{}.0", env!("CARGO_PKG_VERSION_MAJOR"), minor + count)
+}
+
 /// A released commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Release(pub &'static str);
@@ -20,6 +29,11 @@ impl Release {
     pub const SECOND: Self = Self("6400519");
     pub const LATEST: Self = Self("b1b9fe91");
     pub const ALL: [Self; 3] = [Self::FIRST, Self::SECOND, Self::LATEST];
+
+    /// The version that the programs of the release report.
+    pub fn version(self) -> &'static str {
+        "0.1.0"
+    }
 
     /// Whether tests write the fixtures of this release before they read them.
     pub fn is_recorded_now(self) -> bool {

@@ -513,7 +513,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: true,
         member: Member::Release,
     },
-    // The operator and the members of the latest release are upgraded under load.
+    // The operator and the members of each release are upgraded under load.
     LongSuite {
         name: UPGRADE,
         packages: &["kubetest"],
@@ -641,12 +641,26 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: true,
         member: Member::Failpoints,
     },
+    // Two hours of an API server under churn, with a fault or a restore test every three minutes.
+    LongSuite {
+        name: "soak",
+        packages: &["kubetest"],
+        only: &["soak::hours_"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[],
+        at_once: 1,
+        rounds: 1,
+        test_max_s: 9_000,
+        only_without_budget: true,
+        member: Member::Release,
+    },
 ];
 
 /// The suite that needs [`crate::tools::NEXT_RELEASE`].
 pub(super) const UPSTREAM: &str = "upstream";
 
-/// The suite that needs the programs of the latest release.
+/// The suite that needs the programs of the releases.
 pub(super) const UPGRADE: &str = "upgrade";
 
 /// The suite that needs [`crate::packaged::APPLICATIONS`].

@@ -12,13 +12,14 @@ use api::v3lockpb::LockRequest;
 use api::v3lockpb::lock_client::LockClient;
 use futures::StreamExt as _;
 use pb::watch_request::RequestUnion;
-use testkit::{Cluster, Etcdctl, Kind, Member, Spec, eventually, metric, report_skipped_test};
+use testkit::{
+    Cluster, Etcdctl, Kind, Member, Spec, SyncDelay, eventually, metric, report_skipped_test,
+};
 use tonic::{Code, Streaming};
 
 use crate::api::wire::http1;
 use crate::leases::move_leader;
 use crate::load::{Load, client, runtime};
-use crate::slow_disk::SyncDelay;
 use crate::watches::channel;
 
 const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";

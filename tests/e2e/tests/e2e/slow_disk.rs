@@ -1,49 +1,14 @@
 //! Members on disks that are slow or hang.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt as _;
-use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
-use testkit::{Cluster, Kind, Member, Spec, eventually, report_skipped_test};
+use testkit::{Cluster, Kind, Spec, SyncDelay, eventually, report_skipped_test};
 
 use crate::leases::move_leader;
 use crate::load::{client, read_all, runtime};
 
 const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
-
-/// Delays the fsyncs of one member.
-pub(crate) struct SyncDelay(File);
-
-impl SyncDelay {
-    /// Must be called before the member starts. Affects files whose paths end with `suffix`.
-    pub(crate) fn of(member: &mut Member, suffix: &str, dir: &Path) -> Self {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/sync.c");
-        let shim = dir.join("sync.so");
-        if !shim.exists() {
-            let mut cc = Command::new("cc");
-            cc.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&shim);
-            let status = cc.arg(source).status();
-            let status = status.expect("cc starts; the build needs it too");
-            assert!(status.success(), "cc: {status}");
-        }
-        let path = dir.join(format!("sync-delay-{}", member.name));
-        let delay = Self(File::create(&path).expect("the file can be created"));
-        delay.set(Duration::ZERO);
-        member.env.push(("LD_PRELOAD".into(), shim.into()));
-        member.env.push(("SYNC_DELAY_FILE".into(), path.into()));
-        member.env.push(("SYNC_DELAY_OF".into(), suffix.into()));
-        delay
-    }
-
-    pub(crate) fn set(&self, delay: Duration) {
-        let ms = delay.as_millis() as i64;
-        let written = self.0.write_all_at(&ms.to_ne_bytes(), 0);
-        written.expect("the file is writable");
-    }
-}
 
 /// A string field of a log line in JSON.
 fn value<'a>(line: &'a str, key: &str) -> Option<&'a str> {

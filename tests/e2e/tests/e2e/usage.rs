@@ -8,11 +8,10 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use client::Connection;
 use serde_json::{Value, json};
-use testkit::{Cluster, Kind, Spec, eventually, quorate, report_skipped_test};
+use testkit::{Cluster, Kind, Spec, SyncDelay, eventually, quorate, report_skipped_test};
 
 use crate::leases::move_leader;
 use crate::load::{client, runtime};
-use crate::slow_disk::SyncDelay;
 
 const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
 const WITHIN: Duration = Duration::from_secs(30);

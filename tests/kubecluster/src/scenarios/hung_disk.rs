@@ -176,7 +176,7 @@ struct Disks(Vec<PathBuf>);
 impl Disks {
     fn install(test: &TestCluster) -> Result<Self> {
         let nodes = test.kube.nodes.as_ref().context("the nodes are not on this machine")?;
-        let source = workspace().join("tests/e2e/testdata/sync.c");
+        let source = workspace().join("tests/testkit/src/sync.c");
         let mut folders = Vec::new();
         for node in fs::read_dir(nodes.join("nodes"))? {
             let folder = node?.path().join(DELAYS.replace("/var/", "disk/"));

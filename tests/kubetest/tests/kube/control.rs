@@ -52,8 +52,13 @@ impl Control {
         }
         let mut control = Self::start_api_server(&dir, flags);
         before(&control.kubeconfig);
-        control.manager = Some(controller_manager(&dir, &control.kubeconfig, controllers));
+        control.start_controllers(&dir, controllers);
         control
+    }
+
+    /// Starts the controller manager; `dir` is that of the API server.
+    pub(crate) fn start_controllers(&mut self, dir: &Path, controllers: &str) {
+        self.manager = Some(controller_manager(dir, &self.kubeconfig, controllers));
     }
 
     /// Starts an API server without controllers, and waits until it is ready. The flags must name
@@ -100,8 +105,9 @@ impl Control {
 
 fn api_server(mut flags: Vec<String>, dir: &Path, port: &str) -> Component {
     let file = |name: &str| dir.join(name).display().to_string();
+    // In front, so that the caller's flags can override it.
+    flags.insert(0, format!("--etcd-compaction-interval={COMPACTION}"));
     flags.extend([
-        format!("--etcd-compaction-interval={COMPACTION}"),
         "--bind-address=127.0.0.1".to_owned(),
         format!("--secure-port={port}"),
         // No client uses this address (192.0.2.0/24 is reserved for documentation). It is valid in

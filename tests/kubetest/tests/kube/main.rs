@@ -9,7 +9,8 @@
 //! writes. These tests start the programs, kill a leader during the writes, and check the log and
 //! the metrics of the API server.
 //!
-//! Another test starts the members from the static Pods of kubeadm (kubeadm.rs).
+//! Another test starts the members from the static Pods of kubeadm (kubeadm.rs), and a long suite
+//! runs for hours with faults (soak.rs).
 //!
 //! `make test-all` runs a small load. `make more` sets `QUORATE_KUBE=whole`, which runs the full load
 //! on Quorate and on etcd and prints the measurements of both.
@@ -20,6 +21,7 @@ mod figures;
 mod klog;
 mod kubeadm;
 mod run;
+mod soak;
 mod static_pod;
 mod usage;
 mod writer;

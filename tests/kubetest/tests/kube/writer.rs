@@ -46,15 +46,19 @@ impl Writer {
         Self { child, acknowledged, reader }
     }
 
+    pub(crate) fn acknowledged(&self) -> u64 {
+        self.acknowledged.load(Ordering::Relaxed)
+    }
+
     /// Waits until this number of further writes is acknowledged.
     pub(crate) fn wait_for_writes(&mut self, count: u64) {
         const TIMEOUT: Duration = Duration::from_secs(120);
-        let goal = self.acknowledged.load(Ordering::Relaxed) + count;
+        let goal = self.acknowledged() + count;
         eventually(&format!("{goal} acknowledged writes"), TIMEOUT, || {
             if self.reader.is_finished() {
                 panic!("kubeload ended: {}", self.stderr());
             }
-            match self.acknowledged.load(Ordering::Relaxed) {
+            match self.acknowledged() {
                 count if count >= goal => Ok(()),
                 count => Err(format!("{count} writes")),
             }

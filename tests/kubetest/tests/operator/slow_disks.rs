@@ -23,7 +23,7 @@ impl SlowDisks {
     pub(crate) fn install(world: &World, image: &str, spec: &mut Value) -> Self {
         let dir = world.dir().join(image);
         fs::create_dir_all(&dir).expect("the test directory is writable");
-        let source = workspace().join("tests/e2e/testdata/sync.c");
+        let source = workspace().join("tests/testkit/src/sync.c");
         run(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&dir.join("so"), &source]));
         for member in ["q-0", "q-1", "q-2"] {
             fs::write(dir.join(member), [0; 8]).expect("the test directory is writable");
@@ -38,7 +38,7 @@ impl SlowDisks {
         fs::write(&program, script)
             .and_then(|()| fs::set_permissions(&program, fs::Permissions::from_mode(0o755)))
             .expect("the test directory is writable");
-        world.kubelet.add_image(&format!("/{image}:{}", env!("CARGO_PKG_VERSION")), program);
+        world.kubelet.add_image(&format!("/{image}:{}", testkit::VERSION), program);
         spec["image"]["repository"] = json!(format!("registry.invalid/{image}"));
         Self { dir }
     }

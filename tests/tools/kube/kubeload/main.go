@@ -62,6 +62,7 @@ type plan struct {
 	bytes     int
 	workers   int
 	expire    bool
+	rate      int
 }
 
 func load(command, kubeconfig string, args []string) error {
@@ -72,10 +73,11 @@ func load(command, kubeconfig string, args []string) error {
 	flags.IntVar(&p.bytes, "bytes", 1024, "bytes of data in each ConfigMap")
 	flags.IntVar(&p.workers, "workers", 16, "number of concurrent requests")
 	flags.BoolVar(&p.expire, "expire", false, "wait until a compaction expires the continue token of a list")
+	flags.IntVar(&p.rate, "rate", unlimited, "requests per second; by default as many as possible")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	client, err := connect(kubeconfig)
+	client, err := connect(kubeconfig, p.rate)
 	if err != nil {
 		return err
 	}
@@ -91,20 +93,24 @@ func load(command, kubeconfig string, args []string) error {
 	return json.NewEncoder(os.Stdout).Encode(result)
 }
 
-// connect returns a client without client-side rate limiting, which would distort the measurement.
-func connect(kubeconfig string) (*kubernetes.Clientset, error) {
+// unlimited turns off client-side rate limiting, which would distort a measurement.
+const unlimited = -1
+
+// connect returns a client that sends at most rate requests per second.
+func connect(kubeconfig string, rate int) (*kubernetes.Clientset, error) {
 	config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
 	if err != nil {
 		return nil, err
 	}
-	config.QPS = -1
+	config.QPS = float32(rate)
+	config.Burst = max(rate/10, 1)
 	config.ContentType = "application/vnd.kubernetes.protobuf"
 	return kubernetes.NewForConfig(config)
 }
 
 func waitReady(kubeconfig string) error {
 	const timeout = 90 * time.Second
-	client, err := connect(kubeconfig)
+	client, err := connect(kubeconfig, unlimited)
 	if err != nil {
 		return err
 	}

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use testkit::{Cluster, Kind, Spec, eventually, report_skipped_test};
+use testkit::{Cluster, Kind, Spec, SyncDelay, eventually, report_skipped_test};
 
 use super::{MISSING, UNUSED_URL, assert_documented, id_of, member_command, wait_connected};
 use crate::leases::move_leader;
-use crate::slow_disk::SyncDelay;
 
 /// Rows of the document that these tests cover.
 pub(super) const VOTER_HANGS: &str =
