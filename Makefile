@@ -184,9 +184,11 @@ KUBE_CLUSTER = $(TARGET)/debug/kube-cluster
 kube-tools: need-rust need-go
 	@cargo xtask tools etcd etcd-3.5.35 kube kubeload helm kube-node containerd coredns
 
-# The version to upgrade to is a second build of the same source. 0.1.0 is built last and remains in the target folder.
+# The version to upgrade to is a second build of the same source. The current one is built last and remains in the target
+# folder.
+NEXT_VERSION = $(shell awk -F '[".]' '/^version = / { print $$2 "." ($$3 + 1) ".0"; exit }' Cargo.toml)
 kube-images: need-rust
-	@QUORATE_VERSION=0.2.0 cargo xtask images $(IMAGES) quorate quorate-operator
+	@QUORATE_VERSION=$(NEXT_VERSION) cargo xtask images $(IMAGES) quorate quorate-operator
 	@cargo xtask images $(IMAGES) quorate quorate-operator kube-cluster pause old-etcd
 
 need-rust:

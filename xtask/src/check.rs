@@ -35,10 +35,15 @@ pub(crate) fn crds() -> Result<()> {
 
 /// `cargo xtask bless [CRATE..]`: runs the tests with `QUORATE_BLESS=1`, so that they write their
 /// expected output instead of comparing it. `cargo xtask bless reference`, or `edges`, only writes
-/// the reference pages.
+/// the reference pages, and `bless version` all files that name the version.
 pub(crate) fn bless(crates: &[String]) -> Result<()> {
     if crates == ["reference"] || crates == ["edges"] {
         qualify::update_table()?;
+        return reference::write();
+    }
+    if crates == ["version"] {
+        tidy::version::write()?;
+        crds()?;
         return reference::write();
     }
     let built = build::everything()?;

@@ -130,8 +130,7 @@ fn build_for(suites: &[&LongSuite], budget: Option<Duration>) -> Result<BTreeMap
 fn without_failpoints(suites: &[&LongSuite]) -> Result<Built> {
     let runs = |name: &str| suites.iter().any(|suite| suite.name == name);
     if runs(UPGRADE) {
-        let [.., latest] = releases::NAMES;
-        releases::ensure(latest)?;
+        releases::NAMES.into_iter().try_for_each(releases::ensure)?;
     }
     let packages: Vec<&str> = suites.iter().flat_map(|suite| suite.packages).copied().collect();
     let mut tools = suites::tools_of_packages(&packages);

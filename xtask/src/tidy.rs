@@ -22,6 +22,7 @@ mod pure;
 mod seams;
 mod statics;
 mod tokens;
+pub(crate) mod version;
 
 use crate::edges::CRATES;
 use crate::{Result, paths, qualify, reference, releases, suites, upstream};
@@ -52,6 +53,7 @@ pub(crate) fn command() -> Result<()> {
     problems.extend(files::sizes()?);
     problems.extend(releases::removed_lines()?);
     problems.extend(upstream::check(&texts, &upstream::version()?));
+    problems.extend(version::check(&texts));
     problems.extend(reference::check());
     problems.extend(qualify::check_table()?);
     if problems.is_empty() {

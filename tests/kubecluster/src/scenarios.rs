@@ -43,8 +43,11 @@ const CLUSTER: &str = "store";
 /// The initial version. The next one is a build of the same source with another version number.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The version to which members and the operator are upgraded.
-pub(crate) const NEXT_VERSION: &str = "0.2.0";
+/// The version to which members and the operator are upgraded, as in the Makefile.
+pub(crate) fn next_version() -> String {
+    let minor: u32 = env!("CARGO_PKG_VERSION_MINOR").parse().expect("cargo has checked it");
+    format!("{}.{}.0", env!("CARGO_PKG_VERSION_MAJOR"), minor + 1)
+}
 
 /// Time limit for several Pods to become Ready one after the other, with the images present and the
 /// minimum healthy time between two steps.
@@ -527,6 +530,7 @@ fn lose_a_node(test: &TestCluster) -> Result<String> {
 fn upgrade_the_operator(test: &TestCluster) -> Result<String> {
     let before = test.pods()?;
     let registry = &test.kube.registry;
+    let next = next_version();
     test.kube.helm(&[
         "upgrade",
         "quorate-operator",
@@ -536,7 +540,7 @@ fn upgrade_the_operator(test: &TestCluster) -> Result<String> {
         "--set",
         &format!("image.repository={registry}/quorate-operator"),
         "--set",
-        &format!("image.tag={NEXT_VERSION}"),
+        &format!("image.tag={next}"),
         "--set",
         &format!("memberImage.repository={registry}/quorate"),
         "--wait",
@@ -549,7 +553,7 @@ fn upgrade_the_operator(test: &TestCluster) -> Result<String> {
         let mut pods = pods["items"].as_array().into_iter().flatten();
         let pod = pods.find(|pod| {
             let image = pod["spec"]["containers"][0]["image"].as_str();
-            image.is_some_and(|image| image.ends_with(&format!(":{NEXT_VERSION}")))
+            image.is_some_and(|image| image.ends_with(&format!(":{next}")))
         });
         let name = pod.and_then(|pod| pod["metadata"]["name"].as_str());
         let name = name.context("no Pod of the operator has the new image")?;
@@ -563,7 +567,7 @@ fn upgrade_the_operator(test: &TestCluster) -> Result<String> {
     let words = [&["exec", "-n", OPERATOR_NAMESPACE, &operator, "--"][..], &program].concat();
     let output = test.kube.kubectl(&words)?;
     ensure!(
-        output.trim() == format!("quorate-operator {NEXT_VERSION}"),
+        output.trim() == format!("quorate-operator {next}"),
         "`quorate-operator --version` printed {output:?}"
     );
     // Prove that the new operator reconciles, with a change that affects no Pod.
@@ -590,18 +594,19 @@ fn upgrade_members(test: &TestCluster) -> Result<String> {
     for member in &members {
         test.must_run(member, VERSION)?;
     }
-    test.patch(&json!({ "spec": { "version": NEXT_VERSION } }))?;
+    let next = next_version();
+    test.patch(&json!({ "spec": { "version": next } }))?;
     test.kube.wait_for_fields(
         &["qc", "-n", NAMESPACE, CLUSTER],
         "{.status.version}",
-        NEXT_VERSION,
+        &next,
         NODE_TIMEOUT,
     )?;
     test.until_ready(3)?;
     let now = test.members()?;
     ensure!(now == members, "the upgrade replaced members: they were {members:?} and are {now:?}");
     for member in &members {
-        test.must_run(member, NEXT_VERSION)?;
+        test.must_run(member, &next)?;
     }
     test.check_cluster()
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::kube::{Kube, archive};
 use crate::launcher::{Options, Running};
 use crate::process::tools;
-use crate::scenarios::{self, NEXT_VERSION, VERSION};
+use crate::scenarios::{self, VERSION};
 
 /// The registry in the names of Quorate's images. The nodes of `kube-cluster up` have the images
 /// already.
@@ -99,11 +99,12 @@ pub(crate) fn test(words: &[&str]) -> Result<()> {
         return scenarios::run(kube, secure, &selected);
     }
     let mut options = Options::parse(&flags)?;
+    let next = scenarios::next_version();
     for (name, tag) in [
         ("quorate", VERSION),
-        ("quorate", NEXT_VERSION),
+        ("quorate", &next),
         ("quorate-operator", VERSION),
-        ("quorate-operator", NEXT_VERSION),
+        ("quorate-operator", &next),
         ("kube-cluster", VERSION),
     ] {
         options.images.push(archive(name, tag)?);

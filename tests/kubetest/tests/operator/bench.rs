@@ -215,7 +215,6 @@ impl Outages {
 }
 
 fn outages(world: &'static World, rounds: usize) -> Value {
-    world.kubelet.add_image("quorate:0.2.0", testkit::quorate());
     let mut outages = Outages { world, rows: BTreeMap::new(), order: Vec::new() };
     let cluster = Cluster::create(world, "outages", &spec(3));
     let _operator = Operator::start(world, &Options::installed(&cluster.ns.name));
@@ -247,7 +246,7 @@ fn outages(world: &'static World, rounds: usize) -> Value {
     }
     outages.during(&cluster, "upgraded", |cluster| {
         let before = pods(cluster);
-        cluster.patch(&json!({"version": "0.2.0"}));
+        cluster.patch(&json!({"version": testkit::later_version(1)}));
         until_rolled(cluster, &before);
     });
     outages.json()

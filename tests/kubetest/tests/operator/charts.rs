@@ -481,7 +481,7 @@ fn the_cluster_chart_creates_a_cluster_from_its_values() {
     assert!(notes.contains(&format!("https://tls.{n}.svc")), "{notes}");
     assert_eq!(
         (spec("replicas"), spec("version"), spec("storage.size")),
-        ("3".into(), "0.1.0".into(), "8Gi".into())
+        ("3".into(), testkit::VERSION.into(), "8Gi".into())
     );
     let upgrade = ["upgrade", "orders", path, "-n", n, "--reuse-values"];
     let set = [

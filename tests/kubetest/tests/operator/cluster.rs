@@ -24,7 +24,7 @@ pub(crate) struct Cluster {
 pub(crate) fn spec(replicas: u32) -> Value {
     json!({
         "replicas": replicas,
-        "version": env!("CARGO_PKG_VERSION"),
+        "version": testkit::VERSION,
         "image": {"repository": "registry.invalid/quorate"},
         "storage": {"size": "1Gi"},
         "membership": {"minHealthySeconds": 0, "replaceFailedAfter": "3s", "maxReplacementsPerHour": 60},

@@ -32,8 +32,8 @@ enum Step {
     Size(u32),
     /// Delete the object of the first follower, which is then replaced.
     Replace,
-    /// Upgrade all members to this version.
-    Version(&'static str),
+    /// Upgrade all members to the next version.
+    Upgrade,
     /// Grow the volumes to [`GROWN_SIZE`], each while its member is stopped.
     GrowOffline,
     /// Move the grown volumes to the class `local-ssd`, which replaces all members.
@@ -43,21 +43,15 @@ enum Step {
 }
 
 /// From creation to deletion.
-const FULL_SCENARIO: [Step; 6] = [
-    Step::Size(3),
-    Step::Size(5),
-    Step::Replace,
-    Step::Version("0.2.0"),
-    Step::Size(3),
-    Step::Delete,
-];
+const FULL_SCENARIO: [Step; 6] =
+    [Step::Size(3), Step::Size(5), Step::Replace, Step::Upgrade, Step::Size(3), Step::Delete];
 
 const VOLUME_SCENARIO: [Step; 3] = [Step::Size(3), Step::GrowOffline, Step::ChangeClass];
 const GROWN_SIZE: &str = "2Gi";
 
 /// A part for `make test-all`.
 const BOOTSTRAP_SCENARIO: [Step; 1] = [Step::Size(3)];
-const SINGLE_MEMBER_SCENARIO: [Step; 3] = [Step::Size(1), Step::Version("0.2.0"), Step::Delete];
+const SINGLE_MEMBER_SCENARIO: [Step; 3] = [Step::Size(1), Step::Upgrade, Step::Delete];
 
 /// A running scenario.
 struct Scenario {
@@ -74,8 +68,6 @@ struct Scenario {
 
 impl Scenario {
     fn start(world: &'static World, word: &str, steps: &[Step]) -> Self {
-        // The same program as another image: the test is about the order of the upgrade.
-        world.kubelet.add_image("quorate:0.2.0", testkit::quorate());
         let Some(Step::Size(voters)) = steps.first().copied() else {
             panic!("a scenario must begin with a size");
         };
@@ -92,7 +84,7 @@ impl Scenario {
             cluster,
             voters,
             numbers: voters,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: testkit::VERSION.to_owned(),
             operators: 0,
             operator: None,
         }
@@ -115,9 +107,9 @@ impl Scenario {
                 let old = members.first().expect("the cluster has a follower");
                 self.cluster.kubectl(&["delete", "quoratemember", old, "--wait=false"]);
             }
-            Step::Version(version) => {
-                self.version = version.to_owned();
-                self.cluster.patch(&json!({"version": version}));
+            Step::Upgrade => {
+                self.version = testkit::later_version(1);
+                self.cluster.patch(&json!({"version": self.version}));
             }
             Step::GrowOffline => {
                 self.cluster

@@ -4,6 +4,7 @@
 mod guides;
 
 use testkit::pages::{self, Block, Shell};
+use testkit::{Release, VERSION};
 
 use crate::cluster::{Cluster, STEP};
 use crate::operator::{Operator, Options};
@@ -53,8 +54,9 @@ struct DocumentedCluster {
 
 impl DocumentedCluster {
     fn of(world: &'static World, word: &str) -> Self {
-        // The page upgrades to this version: the same program as another image.
-        world.kubelet.add_image("quorate:0.2.0", testkit::quorate());
+        // The same program as another image; `released::upgrade` has the programs of the releases.
+        let earlier = Release::LATEST.version();
+        world.kubelet.add_image(&format!("quorate:{earlier}"), testkit::quorate());
         let mut cluster = Cluster::planned(world, word);
         cluster.name = "orders".to_owned();
         let shell = User::of(world, &cluster.ns.name).shell("sh");
@@ -62,12 +64,14 @@ impl DocumentedCluster {
         Self { cluster, shell, _operator: operator }
     }
 
-    /// Creates the cluster without the default delay of ten seconds for each step.
+    /// Creates the cluster without the default delay of ten seconds for each step, and with the
+    /// earlier version, because the page upgrades to the current one.
     fn create(&self, block: &str) {
         let without_delay =
             block.replace("\nspec:\n", "\nspec:\n  membership:\n    minHealthySeconds: 0\n");
         assert_ne!(block, without_delay, "the page's spec has changed");
-        let output = self.shell.ok(&without_delay, "");
+        assert!(block.contains(VERSION), "the page's spec has another version");
+        let output = self.shell.ok(&without_delay.replace(VERSION, Release::LATEST.version()), "");
         assert!(output.contains(": ready\n"), "{output}");
     }
 
@@ -147,8 +151,9 @@ fn the_commands_of_the_operations_page_work() {
                 !output.contains("orders-1 ") && output.contains(&format!("orders-{next}")),
                 "{output}"
             ),
-            "Upgrade and change options" if block.contains("0.2.0") => assert!(
-                output.matches(" 0.2.0 ").count() == 3 && !output.contains("0.1.0"),
+            "Upgrade and change options" if block.contains(VERSION) => assert!(
+                output.matches(&format!(" {VERSION} ")).count() == 3
+                    && !output.contains(Release::LATEST.version()),
                 "{output}"
             ),
             "Delete and adopt" => assert!(output.contains("data-orders-0"), "{output}"),

@@ -719,7 +719,7 @@ fn an_exceeded_resource_quota_is_reported() {
         world,
         "quota",
         &json!({
-            "replicas": 0, "version": env!("CARGO_PKG_VERSION"), "storage": {"size": "1Gi"},
+            "replicas": 0, "version": testkit::VERSION, "storage": {"size": "1Gi"},
             "image": {"repository": "registry.invalid/quorate"}, "membership": {"minHealthySeconds": 0},
         }),
     );

@@ -112,7 +112,9 @@ struct Running {
 impl Kubelet {
     pub(crate) fn start(runtime: &tokio::runtime::Runtime, client: Client, dir: PathBuf) -> Self {
         fs::create_dir_all(&dir).expect("the test directory is writable");
-        let images = vec![(format!("quorate:{}", env!("CARGO_PKG_VERSION")), testkit::quorate())];
+        // The next version is the same program, for the tests of the order of an upgrade.
+        let versions = [testkit::VERSION.to_owned(), testkit::later_version(1)];
+        let images = versions.map(|tag| (format!("quorate:{tag}"), testkit::quorate())).into();
         let kubelet =
             Self { state: Arc::new(Mutex::new(State { dir, images, ..State::default() })) };
         runtime.spawn(kubelet.clone().watch(client));

@@ -35,7 +35,7 @@ fn the_examples_of_the_configuration_page_take_effect() {
         cluster.kubectl(&["patch", "qc/q", "--type=merge", "--warnings-as-errors", &patch]);
     }
     let digest = cluster.object()["spec"]["image"]["digest"].clone();
-    let image = format!(":0.1.0-patched@{}", digest.as_str().expect("a digest"));
+    let image = format!(":{}-patched@{}", testkit::VERSION, digest.as_str().expect("a digest"));
     world.kubelet.add_image(&image, testkit::quorate());
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     cluster.until_ready(1, STEP);

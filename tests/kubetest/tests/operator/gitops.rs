@@ -39,7 +39,8 @@ fn the_commands_of_the_gitops_page_work() {
         page.run("One chart for operator and cluster");
     }
     let pod = &cluster.list("pods")[0]["spec"];
-    assert_eq!(pod["containers"][0]["image"], "registry.example/quorate/quorate:0.1.0");
+    let image = format!("registry.example/quorate/quorate:{}", testkit::VERSION);
+    assert_eq!(pod["containers"][0]["image"], image);
     assert_eq!(pod["imagePullSecrets"], json!([{"name": "registry-login"}]));
     let rendered = page.shell("helm template ./shop --set=quorate-operator.enabled=false");
     assert_eq!(rendered.matches("\nkind: ").count(), 1, "{rendered}");

@@ -358,21 +358,18 @@ fn an_upgrade_restarts_one_member_at_a_time_and_a_downgrade_is_rejected() {
     else {
         return;
     };
-    // The same program as another image: the test is about the order of the upgrade.
-    world.kubelet.add_image("quorate:0.2.0", testkit::quorate());
     let mut cluster_spec = spec(3);
     cluster_spec["membership"]["replaceFailedAfter"] = json!("0s");
     let cluster = Cluster::create(world, "version", &cluster_spec);
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let object = cluster.until_ready(3, STEP * 2);
     let leader = object["status"]["leader"].as_str().expect("the cluster has a leader").to_owned();
-    for (version, message) in [
-        (
-            "0.3.0",
-            "the version cannot change from 0.1.0 to 0.3.0: upgrade by one minor version at a time",
-        ),
-        ("0.0.9", "the version cannot change from 0.1.0 to 0.0.9: downgrades are not supported"),
+    for (version, reason) in [
+        (testkit::later_version(2).as_str(), "upgrade by one minor version at a time"),
+        (testkit::Release::LATEST.version(), "downgrades are not supported"),
     ] {
+        let message =
+            &format!("the version cannot change from {} to {version}: {reason}", testkit::VERSION);
         cluster.patch(&json!({"version": version}));
         cluster.until(message, STEP, |object| {
             object["status"]["observedGeneration"] == object["metadata"]["generation"]
@@ -397,7 +394,8 @@ fn an_upgrade_restarts_one_member_at_a_time_and_a_downgrade_is_rejected() {
     let before = uids();
     let downtime = DowntimeRecorder::watch(world, &cluster);
     let writer = Writer::start(world, &cluster);
-    cluster.patch(&json!({"version": "0.2.0"}));
+    let next = testkit::later_version(1);
+    cluster.patch(&json!({"version": next}));
     let changed = eventually("a new Pod", STEP, || {
         let mut now = uids();
         now.retain(|pod| !before.contains(pod));
@@ -405,7 +403,7 @@ fn an_upgrade_restarts_one_member_at_a_time_and_a_downgrade_is_rejected() {
     });
     assert!(changed.iter().all(|(name, _)| *name == failed), "{changed:?}");
     world.kubelet.allow_start(&cluster.ns.name, &failed);
-    cluster.until("the new version", STEP * 3, |object| object["status"]["version"] == "0.2.0");
+    cluster.until("the new version", STEP * 3, |object| object["status"]["version"] == next);
     // While the last member restarts, it counts with its old version.
     let created = operator.created_pods();
     assert_eq!(created.last(), Some(&leader), "{created:?}");

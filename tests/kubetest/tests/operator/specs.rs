@@ -22,7 +22,7 @@ fn allowed_values(path: &str) -> Option<Vec<Value>> {
     let all = match path {
         "replicas" if whole() => json!([0, 0, 1, 2, 3, 3, 4, 5, 7]),
         "replicas" => json!([1, 3]),
-        "version" => json!([env!("CARGO_PKG_VERSION")]),
+        "version" => json!([testkit::VERSION]),
         "image.repository" => json!(["registry.invalid/quorate", "a.example:5000/b/quorate"]),
         "options.quotaBackendBytes" => json!(["16Mi", "64Mi", 268_435_456, "512Mi"]),
         "options.snapshotCount" => json!([1, 100, 10_000_000]),
@@ -39,7 +39,7 @@ fn allowed_values(path: &str) -> Option<Vec<Value>> {
         "options.extraArgs" => {
             json!([[], ["--max-wals=3", "--feature-gates=LeaseCheckpoint=true"]])
         }
-        "image.tag" => json!([env!("CARGO_PKG_VERSION")]),
+        "image.tag" => json!([testkit::VERSION]),
         // Node ports differ between two clusters.
         "service" => {
             json!([{}, {"labels": {"a": "b"}, "ipFamilyPolicy": "PreferDualStack"}, {"appProtocol": "grpc"}])
@@ -245,7 +245,7 @@ fn sequence(world: &'static World, seed: u64, length: usize) {
     let mut rng = Rng::new(seed);
     let schema = schema(world);
     let fixed = Fixed::choose(&mut rng);
-    let mut first = json!({"version": env!("CARGO_PKG_VERSION"), "replicas": 1, "storage": {}});
+    let mut first = json!({"version": testkit::VERSION, "replicas": 1, "storage": {}});
     fixed.put(&mut first, false);
     let cluster = Cluster::create(world, &format!("specs-{seed}"), &first);
     let _operator = Operator::start(world, &Options::of(&cluster.ns.name));

@@ -360,7 +360,7 @@ const CLUSTER: &[Switch] = &[
         r#"[[{"name":"a"},{"name":"b"}]]"#,
     ),
     ("replicas=5", &[], "QuorateCluster", "/spec/replicas", "[5]"),
-    ("version=0.2.0", &[], "QuorateCluster", "/spec/version", r#"["0.2.0"]"#),
+    ("version=9.8.7", &[], "QuorateCluster", "/spec/version", r#"["9.8.7"]"#),
     ("storage.size=9Gi", &[], "QuorateCluster", "/spec/storage/size", r#"["9Gi"]"#),
     ("storage.retention=Delete", &[], "QuorateCluster", "/spec/storage/retention", r#"["Delete"]"#),
     ("storage.className=fast", &[], "QuorateCluster", "/spec/storage/className", r#"["fast"]"#),

@@ -72,7 +72,7 @@ fn a_pods_status_follows_its_process() {
     };
     until(".status.containerStatuses[0].state.waiting.reason", "ImagePullBackOff");
     world.kubectl(&["-n", n, "delete", "pod", "alone", "--wait=true", "--timeout=30s"]);
-    let image = format!("any/quorate:{}", env!("CARGO_PKG_VERSION"));
+    let image = format!("any/quorate:{}", testkit::VERSION);
     world.apply(&pod(n, address, &image)).expect("the Pod is valid");
     let ready = ".status.conditions[?(@.type==\"Ready\")].status";
     until(ready, "True");

@@ -1,14 +1,13 @@
 //! The operator and then the members are upgraded while clients write.
 //!
-//! With `QUORATE_UPGRADE=released` the old programs are those of the latest release, which take
+//! With `QUORATE_UPGRADE=released` the old programs are those of each release, which take
 //! minutes to build. Otherwise they are those of this build, which tests only the procedure.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use testkit::writers::{Client, Pauses, Writers};
-use testkit::{Etcdctl, Release};
+use testkit::{Etcdctl, Release, VERSION};
 
 use crate::cluster::{Cluster, STEP, spec};
 use crate::operator::{Operator, Options};
@@ -16,11 +15,15 @@ use crate::tls::{etcdctl, pod_uids, tls_of};
 use crate::world::{World, world};
 use crate::writer::Writer;
 
-const IMAGE: &str = "registry.invalid/upgraded";
+/// Each cluster has its own image, because the releases have the same version.
+fn image(cluster: &Cluster) -> String {
+    format!("registry.invalid/{}", cluster.ns.name)
+}
 
-fn old_program(name: &str) -> Option<PathBuf> {
+/// The origins of the old programs; `None` is this build.
+fn origins(releases: &[Release]) -> Vec<Option<Release>> {
     let is_released = std::env::var("QUORATE_UPGRADE").is_ok_and(|value| value == "released");
-    is_released.then(|| Release::LATEST.program(name))
+    if is_released { releases.iter().copied().map(Some).collect() } else { vec![None] }
 }
 
 #[test]
@@ -28,8 +31,14 @@ fn an_upgrade_under_load_loses_no_write() {
     let Some(world) = world("an_upgrade_under_load_loses_no_write") else {
         return;
     };
+    for origin in origins(&Release::ALL) {
+        upgrade_under_load(world, origin);
+    }
+}
+
+fn upgrade_under_load(world: &'static World, origin: Option<Release>) {
     let cluster = Cluster::planned(world, "upgrade");
-    let old = start(world, &cluster, spec(3));
+    let old = start(world, &cluster, origin, spec(3));
     let writer = Writer::start(world, &cluster);
     writer.until_more_writes(50);
     upgrade(world, &cluster, old);
@@ -43,13 +52,19 @@ fn certificates_and_users_work_throughout_an_upgrade() {
     let Some(world) = world("certificates_and_users_work_throughout_an_upgrade") else {
         return;
     };
+    for origin in origins(&[Release::SECOND, Release::LATEST]) {
+        upgrade_with_certificates_and_users(world, origin);
+    }
+}
+
+fn upgrade_with_certificates_and_users(world: &'static World, origin: Option<Release>) {
     let cluster = Cluster::planned(world, "upgrade-tls");
-    let mut wanted = spec(if old_program("quorate").is_some() { 3 } else { 1 });
+    let mut wanted = spec(if origin.is_some() { 3 } else { 1 });
     wanted["membership"]["acceptOutage"] = json!(wanted["replicas"] == 1);
     wanted["tls"] = tls_of(&cluster, &json!({}));
     wanted["auth"] = json!({"enabled": true, "users": [{"name": "shop", "roles": ["shop"]}],
         "roles": [{"name": "shop", "permissions": [{"prefix": "/", "access": "ReadWrite"}]}]});
-    let old = start(world, &cluster, wanted);
+    let old = start(world, &cluster, origin, wanted);
     // It keeps the files that the old operator has issued.
     let client = etcdctl(&cluster, &manifests::user_secret_name("q", "shop"));
     let pause = Duration::from_millis(200);
@@ -80,12 +95,15 @@ impl Client for NewKeys {
 }
 
 /// Creates the cluster with the old programs, and returns the old operator.
-fn start(world: &World, cluster: &Cluster, mut wanted: Value) -> Operator {
+fn start(world: &World, cluster: &Cluster, origin: Option<Release>, mut wanted: Value) -> Operator {
+    let old_program = |name| origin.map(|release| release.program(name));
+    let version = origin.unwrap_or(Release::LATEST).version();
     let member = old_program("quorate").unwrap_or_else(testkit::quorate);
-    world.kubelet.add_image(&format!("{IMAGE}:0.1.0"), member);
-    world.kubelet.add_image(&format!("{IMAGE}:0.2.0"), testkit::quorate());
-    wanted["version"] = json!("0.1.0");
-    wanted["image"] = json!({"repository": IMAGE});
+    let image = image(cluster);
+    world.kubelet.add_image(&format!("{image}:{version}"), member);
+    world.kubelet.add_image(&format!("{image}:{VERSION}"), testkit::quorate());
+    wanted["version"] = json!(version);
+    wanted["image"] = json!({"repository": image});
     wanted["membership"]["replaceFailedAfter"] = json!("10m");
     cluster.apply(&wanted);
     let program = old_program("quorate-operator");
@@ -104,12 +122,13 @@ fn upgrade(world: &World, cluster: &Cluster, old: Operator) {
     cluster.patch(&json!({"membership": {"replaceFailedAfter": "11m"}}));
     cluster.until_ready(voters, STEP);
     assert_eq!(pod_uids(cluster), pods, "a new operator restarts no member");
-    cluster.patch(&json!({"version": "0.2.0"}));
+    cluster.patch(&json!({"version": VERSION}));
     let after = cluster.until_ready(voters, STEP * 3);
     assert_eq!(after["status"]["clusterID"], before["clusterID"]);
     assert_eq!(cluster.members(), members);
     for pod in cluster.list("pods") {
-        assert_eq!(pod["spec"]["containers"][0]["image"], format!("{IMAGE}:0.2.0"));
+        assert_eq!(pod["spec"]["containers"][0]["image"], format!("{}:{VERSION}", image(cluster)));
     }
+    assert_eq!(after["status"]["version"], VERSION);
     operator.assert_permissions_suffice();
 }
