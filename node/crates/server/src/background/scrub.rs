@@ -28,8 +28,8 @@ const PAUSE_FACTORS: [u32; 4] = [19, 5, 1, 0];
 /// The longest pause, after a slice that has waited for the disk.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The time for a compaction to finish, before the next attempt.
-const RETRY_PAUSE: Duration = Duration::from_secs(60);
+/// How often an interrupted pass checks whether the compaction has finished.
+const COMPACTION_POLL: Duration = Duration::from_secs(1);
 
 /// Runs a pass every `--scrub-interval`.
 pub(super) async fn run(member: Arc<Member>, raft_client: Arc<RaftClient>) {
@@ -39,7 +39,7 @@ pub(super) async fn run(member: Arc<Member>, raft_client: Arc<RaftClient>) {
     }
     loop {
         tokio::time::sleep(interval).await;
-        check_own(&member, RETRY_PAUSE.min(interval)).await;
+        check_own(&member, interval).await;
         if member.progress.is_leader()
             && let Err(error) = corrupt::compare_current(&member, &raft_client).await
         {
@@ -48,7 +48,7 @@ pub(super) async fn run(member: Arc<Member>, raft_client: Arc<RaftClient>) {
     }
 }
 
-async fn check_own(member: &Arc<Member>, retry_pause: Duration) {
+async fn check_own(member: &Arc<Member>, interval: Duration) {
     let began = Instant::now();
     for pause_factor in PAUSE_FACTORS {
         // A finding belongs to this database, also if a snapshot replaces it meanwhile.
@@ -59,7 +59,7 @@ async fn check_own(member: &Arc<Member>, retry_pause: Duration) {
             move || check(&member, &state, pause_factor)
         };
         match tokio::task::spawn_blocking(check).await {
-            Ok(Ok(None)) => tokio::time::sleep(retry_pause).await,
+            Ok(Ok(None)) => wait_for_compaction(member, interval).await,
             Ok(Ok(Some(difference))) => {
                 match Damage::of_difference(&difference) {
                     Some(damage) => state.set_damage(damage),
@@ -79,7 +79,22 @@ async fn check_own(member: &Arc<Member>, retry_pause: Duration) {
             Err(_) => return,
         }
     }
-    tracing::info!("compactions have interrupted the scrub; the next one tries again");
+    tracing::warn!(
+        attempts = PAUSE_FACTORS.len(),
+        "compactions have interrupted the scrub; the next one tries again. If this repeats, compact less often"
+    );
+}
+
+/// Waits for at most `limit`. The next attempt then has the whole time between two compactions;
+/// after a fixed pause it could meet each of a series of periodic ones.
+async fn wait_for_compaction(member: &Member, limit: Duration) {
+    let began = Instant::now();
+    loop {
+        tokio::time::sleep(COMPACTION_POLL.min(limit)).await;
+        if !member.state.get().mvcc.is_compacting() || began.elapsed() >= limit {
+            return;
+        }
+    }
 }
 
 /// Returns `None` if a compaction, a snapshot or the stop has interrupted it.
