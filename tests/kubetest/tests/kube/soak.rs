@@ -83,9 +83,10 @@ fn hours_of_churn_and_faults_lose_nothing_and_nothing_grows() {
         rounds += 1;
     }
     kubetest::figures::publish(&soak.report(rounds, began.elapsed()));
-    // In a short run the logs and the backups have not reached their limits.
+    // In a short run the logs and the backups have not reached their limits, and no scrub is due.
     if duration >= DURATION {
         assert_eq!(soak.history.grown(), Vec::<String>::new());
+        soak.store.assert_scrubbed();
     }
 }
 
@@ -153,12 +154,17 @@ impl Soak {
         }
     }
 
-    /// Successive turns hit each member as the leader and as a follower. The first member is never
-    /// restarted, because a new process would hide a leak.
+    /// Successive turns hit a follower and the leader. The first member is never restarted, because
+    /// a new process would hide a leak. It leads in the first turn, because the leader of a sick
+    /// follower needs the most memory, and that peak must not come late.
     fn disturb(&mut self, disturbance: Disturbance, turn: usize, writer: &mut Writer) {
-        let victim = if disturbance == Disturbance::HungDisk { turn % 3 } else { 1 + turn / 2 % 2 };
-        let leader = if turn.is_multiple_of(2) { victim } else { (victim + 1) % 3 };
-        self.store.make_leader(leader);
+        let hits_leader = !turn.is_multiple_of(2);
+        let victim = match disturbance {
+            Disturbance::HungDisk if hits_leader => turn / 2 % 3,
+            Disturbance::Replacement => 2 - turn / 2 % 2,
+            _ => 1 + turn / 2 % 2,
+        };
+        self.store.make_leader(if hits_leader { victim } else { 0 });
         match disturbance {
             Disturbance::Kill => self.store.while_killed(victim, || write_for(writer, FAULT_S)),
             Disturbance::HungDisk => self.store.while_hung(victim, || write_for(writer, FAULT_S)),

@@ -11,9 +11,11 @@ use testkit::{Kind, Member, eventually, metrics, ports, quorate};
 use super::growth::{self, Amount, Sample};
 use super::store::{self, ROOT, Store};
 use super::{SOON, assert_same};
+use crate::control::run;
 
-/// A backup every two minutes; the retention deletes the first one in the third round.
-const SCHEDULE: [&str; 3] = ["--schedule=*/2 * * * *", "--retention-count=3", "--archive"];
+/// The oldest backup is older than three rounds, so a restore from it replays the archive across
+/// a kill, a hung disk and a replacement.
+const SCHEDULE: [&str; 3] = ["--schedule=*/2 * * * *", "--retention-count=8", "--archive"];
 
 /// Two periods of the schedule, and time for the backup itself.
 const BACKUP_AGE_MAX: Duration = Duration::from_secs(5 * 60);
@@ -42,7 +44,7 @@ impl Backups {
         Self { service: Process::spawn_logged(&mut schedule, &mut log), log, address, dir }
     }
 
-    /// Restores the current revision from a snapshot and the archive, and compares all keys.
+    /// Restores the current revision from an old snapshot and the archive, and compares all keys.
     pub(super) fn test_restore(&self, store: &Store) {
         let all = ["get", "", "--from-key"];
         let original = store.etcdctl().json(&all);
@@ -51,7 +53,7 @@ impl Backups {
         member.configure([testkit::initial_cluster([&member])]);
         let mut restore = command("restore", &self.dir);
         restore.arg(format!("--revision={}", original["header"]["revision"]));
-        restore.args(member.restore_flags("restored"));
+        restore.args(member.restore_flags("restored")).args(["--backup", &self.old_backup()]);
         // The archive is some seconds behind.
         eventually("a restore", SOON, || {
             let output = restore.output().expect("quorate-backup starts");
@@ -67,6 +69,13 @@ impl Backups {
         });
         assert!(original.len() > 1_000, "the store has only {} keys", original.len());
         assert_same("the restored revision", &original, &restored);
+    }
+
+    /// The name of the second oldest backup; the retention may delete the oldest at any moment.
+    fn old_backup(&self) -> String {
+        let list = run(&mut command("list", &self.dir));
+        let mut names = list.split_whitespace().filter(|word| word.starts_with("scheduled-"));
+        names.nth_back(1).unwrap_or_else(|| panic!("too few backups: {list}")).to_owned()
     }
 
     pub(super) fn assert_healthy(&mut self) {
@@ -85,12 +94,25 @@ impl Backups {
 
     pub(super) fn usage(&self) -> Sample {
         let mut sample = growth::of_process("backup service", self.service.id());
+        let archiver = archiver_of(self.service.id());
+        sample.extend(growth::of_process("archiver", archiver));
         // The archive has a file for every few seconds since the oldest backup, so their number
         // varies with the time since the last one.
         let files = growth::of_files("backups", &self.dir).into_iter();
         sample.extend(files.map(|(name, amount)| (name, Amount::Varying(amount.value()))));
         sample
     }
+}
+
+/// The ID of the archiver, which is the service's only child between two backups.
+fn archiver_of(service: u32) -> u32 {
+    eventually("an archiver", SOON, || {
+        let read = |path: PathBuf| fs::read_to_string(path).unwrap_or_default();
+        let threads = fs::read_dir(format!("/proc/{service}/task")).expect("the service runs");
+        let children: String =
+            threads.flatten().map(|thread| read(thread.path().join("children"))).collect();
+        children.trim().parse().map_err(|_| format!("the children are {children:?}"))
+    })
 }
 
 /// `quorate-backup` with the flags of the store.

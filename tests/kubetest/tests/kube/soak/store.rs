@@ -196,6 +196,14 @@ impl Store {
         assert!(hashes.iter().all(|hash| hash.is_u64() && *hash == hashes[0]), "{hashes:?}");
     }
 
+    /// Every scrub of the first member has found its time between two compactions.
+    pub(super) fn assert_scrubbed(&self) {
+        let log = self.members[0].log_text();
+        let finished = log.matches("the scrub has read the database").count();
+        let abandoned = log.matches("compactions have interrupted the scrub").count();
+        assert!(finished > 0 && abandoned == 0, "{finished} scrubs, and {abandoned} abandoned");
+    }
+
     /// The API server has written this key, and no member has dropped a line.
     pub(super) fn assert_audited(&self, key: &str) {
         eventually(&format!("{key} in the audit log"), SOON, || {
