@@ -4466,6 +4466,9 @@ spec:
             - message: version was changed, but image.digest still selects the old image; change both
               reason: FieldValueInvalid
               rule: self.version == oldSelf.version || !has(self.image.digest) || !has(oldSelf.image.digest) || self.image.digest != oldSelf.image.digest
+            - message: version was changed, but image.tag still selects the old image; change or remove the tag too
+              reason: FieldValueInvalid
+              rule: self.version == oldSelf.version || has(self.image.digest) || has(oldSelf.image.digest) || !has(self.image.tag) || !has(oldSelf.image.tag) || self.image.tag != oldSelf.image.tag || self.image.tag == self.version || has(self.image.repository) != has(oldSelf.image.repository) || has(self.image.repository) && self.image.repository != oldSelf.image.repository
             - message: 'options.quotaBackendBytes must be less than storage.size: the volume also holds the log, and a full volume stops a member before it reaches the quota'
               reason: FieldValueInvalid
               rule: '!has(self.options.quotaBackendBytes) || type(self.options.quotaBackendBytes) != int && !isQuantity(self.options.quotaBackendBytes) || type(self.storage.size) != int && !isQuantity(self.storage.size) || (type(self.options.quotaBackendBytes) == int ? quantity(''0'').add(int(self.options.quotaBackendBytes)) : quantity(self.options.quotaBackendBytes)).compareTo((type(self.storage.size) == int ? quantity(''0'').add(int(self.storage.size)) : quantity(self.storage.size))) < 0'

@@ -2,7 +2,7 @@
 The policy checks the Pods that the operator creates, not the custom resources, so that it covers every field and
 every kind from which an image can come.
 */}}
-{{- with .Values.imagePolicy.allowedRepositories }}
+{{- with (.Values.imagePolicy).allowedRepositories }}
 {{- $name := printf "%s-%s-images" $.Release.Namespace (include "quorate-operator.fullname" $) }}
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy

@@ -1,4 +1,4 @@
-{{- $values := .Values.metrics.prometheusRule }}
+{{- $values := .Values.metrics.prometheusRule | default dict }}
 {{- if $values.enabled }}
 {{- /* The ServiceMonitors add these labels. */}}
 {{- $operator := printf "quorate_dev_operator=\"%s/%s\"" .Release.Namespace .Release.Name }}

@@ -98,6 +98,9 @@ const MIGRATION_IS_OVER: &str = "has(oldSelf.status) && has(oldSelf.status.migra
     validation = Rule::new("self.version == oldSelf.version || !has(self.image.digest) || !has(oldSelf.image.digest) || self.image.digest != oldSelf.image.digest")
         .message("version was changed, but image.digest still selects the old image; change both")
         .reason(Reason::FieldValueInvalid),
+    validation = Rule::new("self.version == oldSelf.version || has(self.image.digest) || has(oldSelf.image.digest) || !has(self.image.tag) || !has(oldSelf.image.tag) || self.image.tag != oldSelf.image.tag || self.image.tag == self.version || has(self.image.repository) != has(oldSelf.image.repository) || has(self.image.repository) && self.image.repository != oldSelf.image.repository")
+        .message("version was changed, but image.tag still selects the old image; change or remove the tag too")
+        .reason(Reason::FieldValueInvalid),
     validation = Rule::new(format!("!has(self.options.quotaBackendBytes) || {} || {} || {}.compareTo({}) < 0", cel_no_quantity("self.options.quotaBackendBytes"), cel_no_quantity("self.storage.size"), cel_quantity("self.options.quotaBackendBytes"), cel_quantity("self.storage.size")))
         .message("options.quotaBackendBytes must be less than storage.size: the volume also holds the log, and a full volume stops a member before it reaches the quota")
         .reason(Reason::FieldValueInvalid),

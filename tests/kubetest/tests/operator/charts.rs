@@ -15,6 +15,7 @@ use testkit::{report_skipped_test, tool};
 use crate::world::{Ns, World, workspace, world};
 
 mod image_policy;
+mod released_values;
 pub(crate) mod switches;
 
 /// Time for a controller to process a change.

@@ -474,9 +474,24 @@ fn update_rules() -> Vec<UpdateRule> {
         let digest = format!("sha256:{}", digit.repeat(64));
         json!({"spec": {"version": version, "image": {"digest": digest}}})
     };
+    let tagged =
+        |version: &str, image: Value| json!({"spec": {"version": version, "image": image}});
     let storage = |value: Value| json!({"spec": {"storage": value}});
     let membership = |value: Value| json!({"spec": {"membership": value}});
     vec![
+        UpdateRule {
+            text: "version was changed, but image.tag still selects the old image",
+            stored: with(cluster("tag"), &tagged("0.1.0", json!({"tag": "0.3.0"}))),
+            accepted: vec![
+                tagged("0.2.0", json!({"tag": "new"})),
+                tagged("0.2.0", json!({"tag": null})),
+                tagged("0.2.0", json!({"repository": "r.example/other"})),
+                pinned("0.2.0", "a"),
+                // The tag was changed first.
+                tagged("0.3.0", json!({})),
+            ],
+            rejected: vec![tagged("0.2.0", json!({}))],
+        },
         UpdateRule {
             text: "storage.type cannot be changed",
             stored: cluster("type"),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, kill_process};
 use serde_json::json;
-use testkit::{Signal, metrics};
+use testkit::{Release, Signal, metrics};
 
 use crate::api_proxy::{ApiProxy, Cut};
 use crate::control::kill_with_thread;
@@ -42,8 +42,8 @@ pub(crate) struct Options {
     pub default_log_level: bool,
     /// The namespace and name of another ServiceAccount, such as that of a Helm release.
     pub account: Option<(String, String)>,
-    /// Another program than that of this build.
-    pub program: Option<PathBuf>,
+    /// Runs the operator of this release instead of that of this build.
+    pub release: Option<Release>,
 }
 
 impl Options {
@@ -250,8 +250,10 @@ fn spawn(kubeconfig: &std::path::Path, log: &std::path::Path, options: &Options)
             .append(true)
             .open(log)
             .expect("the test directory is writable");
-        kill_with_thread(&mut Command::new(options.program.unwrap_or_else(program)))
-            .arg("--migration-host=127.*")
+        let released = options.release.map(|release| release.program("quorate-operator"));
+        let can_migrate = !matches!(options.release, Some(Release::FIRST | Release::SECOND));
+        kill_with_thread(&mut Command::new(released.unwrap_or_else(program)))
+            .args(can_migrate.then_some("--migration-host=127.*"))
             .arg(format!("--namespace={}", options.namespace))
             .arg("--member-host-template={loopback}")
             .arg("--metrics-bind-address=127.0.0.1:0")

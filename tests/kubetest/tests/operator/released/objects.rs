@@ -149,10 +149,7 @@ pub(super) fn start_released_operator(cluster: &Cluster, release: Release) -> Op
     let crds = release.tree().join("crds");
     world.kubectl(&["apply", "--server-side", "-f", crds.to_str().unwrap()]);
     assert_eq!(testkit::quorate(), release.program("quorate"), "set QUORATE_BIN");
-    let options = Options {
-        program: Some(release.program("quorate-operator")),
-        ..Options::of(&cluster.ns.name)
-    };
+    let options = Options { release: Some(release), ..Options::of(&cluster.ns.name) };
     Operator::start(world, &options)
 }
 

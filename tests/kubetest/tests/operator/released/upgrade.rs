@@ -96,9 +96,9 @@ impl Client for NewKeys {
 
 /// Creates the cluster with the old programs, and returns the old operator.
 fn start(world: &World, cluster: &Cluster, origin: Option<Release>, mut wanted: Value) -> Operator {
-    let old_program = |name| origin.map(|release| release.program(name));
     let version = origin.unwrap_or(Release::LATEST).version();
-    let member = old_program("quorate").unwrap_or_else(testkit::quorate);
+    assert_ne!(version, VERSION, "raise the version in Cargo.toml after a release");
+    let member = origin.map_or_else(testkit::quorate, |release| release.program("quorate"));
     let image = image(cluster);
     world.kubelet.add_image(&format!("{image}:{version}"), member);
     world.kubelet.add_image(&format!("{image}:{VERSION}"), testkit::quorate());
@@ -106,8 +106,8 @@ fn start(world: &World, cluster: &Cluster, origin: Option<Release>, mut wanted: 
     wanted["image"] = json!({"repository": image});
     wanted["membership"]["replaceFailedAfter"] = json!("10m");
     cluster.apply(&wanted);
-    let program = old_program("quorate-operator");
-    let operator = Operator::start(world, &Options { program, ..Options::of(&cluster.ns.name) });
+    let operator =
+        Operator::start(world, &Options { release: origin, ..Options::of(&cluster.ns.name) });
     cluster.until_ready(wanted["replicas"].as_u64().unwrap() as u32, STEP * 3);
     operator
 }
