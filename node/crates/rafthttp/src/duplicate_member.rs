@@ -28,6 +28,10 @@ use crate::peer_client::PeerClient;
 /// mistake would have to be restarted again.
 const LATE_REQUEST: Duration = Duration::from_millis(500);
 
+/// Processes that are recorded for one member. Beyond it, the one with the oldest last dial is
+/// dropped; a running process dials again whenever another one has replaced its stream.
+const DIALERS_MAX: usize = 8;
+
 /// Rejected processes that are recorded for one member.
 const REJECTED_MAX: usize = 16;
 
@@ -59,10 +63,33 @@ pub(crate) struct Both {
 
 #[derive(Default)]
 struct Processes {
-    older: Process,
-    newer: Option<(Process, Instant)>,
+    /// In the order of their first dials. Two are not enough: a copy that is restarted again and
+    /// again would displace the running member, which would then count as the newer process.
+    dialers: Vec<Dialer>,
     rejected: Vec<u64>,
     checked: Option<Instant>,
+}
+
+struct Dialer {
+    process: Process,
+    first_dial: Instant,
+    last_dial: Instant,
+}
+
+impl Processes {
+    fn record(&mut self, process: &Process, now: Instant) {
+        let dialers = &mut self.dialers;
+        if let Some(known) = dialers.iter_mut().find(|known| known.process.number == process.number)
+        {
+            known.last_dial = now;
+            return;
+        }
+        if dialers.len() == DIALERS_MAX {
+            let idlest = (0..DIALERS_MAX).min_by_key(|index| dialers[*index].last_dial);
+            dialers.remove(idlest.unwrap_or_default());
+        }
+        dialers.push(Dialer { process: process.clone(), first_dial: now, last_dial: now });
+    }
 }
 
 /// The processes that have dialled, by member.
@@ -86,32 +113,23 @@ impl DuplicateMembers {
     /// Records that a process dials a stream as this member.
     pub(crate) fn on_dial(&self, member: MemberId, process: Process, now: Instant) -> Found {
         let mut members = self.members.lock();
-        let processes = members
-            .entry(member)
-            .or_insert_with(|| Processes { older: process.clone(), ..Processes::default() });
+        let processes = members.entry(member).or_default();
         if processes.rejected.contains(&process.number) {
             return Found::Rejected;
         }
-        if process.number == processes.older.number {
-            let was_checked = |at: Instant| now.duration_since(at) < CHECK_PAUSE;
-            return match &processes.newer {
-                Some((newer, since))
-                    if now.duration_since(*since) >= LATE_REQUEST
-                        && !processes.checked.is_some_and(was_checked) =>
-                {
-                    processes.checked = Some(now);
-                    Found::Suspicious(Both { older: process, newer: newer.clone() })
-                }
-                _ => Found::Single,
-            };
+        processes.record(&process, now);
+        let was_checked = |at: Instant| now.duration_since(at) < CHECK_PAUSE;
+        match processes.dialers.last() {
+            Some(newest)
+                if newest.process.number != process.number
+                    && now.duration_since(newest.first_dial) >= LATE_REQUEST
+                    && !processes.checked.is_some_and(was_checked) =>
+            {
+                processes.checked = Some(now);
+                Found::Suspicious(Both { older: process, newer: newest.process.clone() })
+            }
+            _ => Found::Single,
         }
-        let is_newer = |(newer, _): &(Process, Instant)| newer.number == process.number;
-        if !processes.newer.as_ref().is_some_and(is_newer)
-            && let Some((previous, _)) = processes.newer.replace((process, now))
-        {
-            processes.older = previous;
-        }
-        Found::Single
     }
 
     /// Rejects all further requests of a process.
@@ -120,12 +138,7 @@ impl DuplicateMembers {
         let Some(processes) = members.get_mut(&member) else {
             return;
         };
-        if processes.older.number == number
-            && let Some((newer, _)) = processes.newer.take()
-        {
-            processes.older = newer;
-        }
-        processes.newer.take_if(|(newer, _)| newer.number == number);
+        processes.dialers.retain(|dialer| dialer.process.number != number);
         processes.rejected.push(number);
         if processes.rejected.len() > REJECTED_MAX {
             processes.rejected.remove(0);
@@ -226,6 +239,19 @@ mod tests {
     }
 
     #[test]
+    fn a_running_member_stays_the_older_one_while_a_copy_is_restarted() {
+        for starts in 2..30 {
+            // The first process dials again after each start of the copy; the last start lasts.
+            let mut dials = vec![(1, 0)];
+            dials.extend((1..=starts).flat_map(|at| [(1 + at, at * 200), (1, at * 200 + 100)]));
+            let copy = 1 + starts;
+            dials.extend([(copy, 9000), (1, 9100)]);
+            let found = found(&dials);
+            assert_eq!(found[dials.len() - 2..], [Found::Single, suspicious(1, copy)], "{starts}");
+        }
+    }
+
+    #[test]
     fn a_rejected_process_stays_rejected_and_the_other_one_can_restart() {
         for (stops, runs) in [(2, 1), (1, 2)] {
             let members = DuplicateMembers::default();
@@ -254,5 +280,9 @@ mod tests {
             members.reject(MEMBER, copy);
         }
         assert_eq!(members.members.lock()[&MEMBER].rejected.len(), REJECTED_MAX);
+        for copy in 1000..2000 {
+            members.on_dial(MEMBER, process(copy), Instant::now());
+        }
+        assert_eq!(members.members.lock()[&MEMBER].dialers.len(), DIALERS_MAX);
     }
 }
