@@ -96,6 +96,7 @@ fn command(result: anyhow::Result<()>, usage_code: u8) -> ExitCode {
 }
 
 fn member(arguments: &[String]) -> ExitCode {
+    platform::limit_unused_memory();
     let given = match flags::Given::from_arguments(arguments) {
         Ok(given) => given,
         Err(flags::Error::Help) => {

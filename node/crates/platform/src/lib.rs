@@ -39,7 +39,7 @@ pub use disk::{
     Disk, DiskFile, FileMetadata, MapSlice, Mapping, OpenMode, create_durable_dir, outside_mapping,
     read_all,
 };
-pub use memory::release_unused_memory;
+pub use memory::{limit_unused_memory, release_unused_memory};
 pub use mmap::install_fault_handler;
 pub use open_files::raise_open_files;
 pub use real::RealDisk;
