@@ -23,7 +23,8 @@ annotations: {}
 # Voting members: 1, 3, 5 or 7; 0 hibernates.
 replicas: 3
 
-# Version of Quorate. Defaults to the chart's appVersion; an upgrade of the chart then upgrades the members.
+# Version of Quorate. Defaults to the chart's appVersion; an upgrade of the chart then upgrades the members, unless
+# image.tag or image.digest still selects the old image.
 version: ""
 
 storage:

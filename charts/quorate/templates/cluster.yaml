@@ -16,7 +16,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  version: {{ .Values.version | default .Chart.AppVersion | quote }}
+  version: {{ include "quorate.version" . | quote }}
   {{- $image := omit (.Values.image | default dict) "pullSecrets" }}
   {{- if (.Values.global).imageRegistry }}
   {{- $_ := set $image "repository" (include "quorate.repository" (list . ($image.repository | default "quorate/quorate"))) }}

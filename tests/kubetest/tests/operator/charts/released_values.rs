@@ -3,10 +3,10 @@
 
 use std::fs;
 
-use testkit::Release;
+use testkit::{Release, VERSION};
 
 use super::{chart, copy, ok, world_with_helm};
-use crate::world::workspace;
+use crate::world::{Ns, workspace};
 
 #[test]
 fn the_charts_render_with_the_values_of_every_release() {
@@ -14,13 +14,51 @@ fn the_charts_render_with_the_values_of_every_release() {
         return;
     };
     for Release(commit) in Release::ALL {
-        for name in ["quorate", "quorate-operator"] {
+        for (name, expected) in [
+            ("quorate", format!("\n  version: \"{VERSION}\"\n")),
+            ("quorate-operator", format!("/quorate-operator:{VERSION}")),
+        ] {
             let dir = world.dir().join(format!("values-of-{commit}")).join(name);
             copy(&chart(name), &dir);
             let values = workspace().join(format!("tests/released/{commit}/{name}.values.yaml"));
             fs::copy(values, dir.join("values.yaml")).expect("the fixture exists");
             let rendered = ok(world, &["template", "old", &dir.display().to_string()]);
-            assert!(rendered.contains(testkit::VERSION), "{commit}, {name}: {rendered}");
+            assert!(rendered.contains(&expected), "{commit}, {name}: {rendered}");
         }
+    }
+}
+
+#[test]
+fn an_upgrade_of_the_chart_changes_the_version_only_with_the_image() {
+    let test = "an_upgrade_of_the_chart_changes_the_version_only_with_the_image";
+    let Some(world) = world_with_helm(test) else { return };
+    let namespace = Ns::new(world, "pinned");
+    let old_version = Release::LATEST.version();
+    let current = chart("quorate");
+    let old = world.dir().join("chart-of-the-last-release");
+    copy(&current, &old);
+    let metadata = fs::read_to_string(old.join("Chart.yaml")).expect("it was copied");
+    fs::write(old.join("Chart.yaml"), metadata.replace(VERSION, old_version)).unwrap();
+
+    let digest = |digit: &str| format!("image.digest=sha256:{}", digit.repeat(64));
+    let tag = |tag: &str| format!("image.tag={tag}");
+    let unpinned = "image.pullPolicy=Always".to_owned();
+    for (name, before, after, expected) in [
+        ("same-tag", tag("patched"), tag("patched"), old_version),
+        ("same-digest", digest("a"), digest("a"), old_version),
+        ("pinned-now", unpinned.clone(), tag(old_version), old_version),
+        ("new-tag", tag("patched"), tag("newer"), VERSION),
+        ("new-digest", digest("a"), digest("b"), VERSION),
+        ("tag-first", tag(VERSION), tag(VERSION), VERSION),
+        ("unpinned", tag("patched"), unpinned.clone(), VERSION),
+    ] {
+        for (command, chart, image) in [("install", &old, before), ("upgrade", &current, after)] {
+            let chart = chart.display().to_string();
+            let values = format!("paused=true,{image}");
+            ok(world, &[command, name, &chart, "-n", &namespace.name, "--set", &values]);
+        }
+        let field = "--output=jsonpath={.spec.version}";
+        let version = world.kubectl(&["-n", &namespace.name, "get", "quoratecluster", name, field]);
+        assert_eq!(version, expected, "{name}");
     }
 }
