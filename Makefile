@@ -51,6 +51,7 @@
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 # The same packages for all benchmarks and for the long suites, so that the member is compiled once.
+# For that, quorate-backup also needs a call of its own; see `release_member` in xtask/src/build.rs.
 BUILD_RELEASE = cargo build --release --package quorate --package quorate-backup
 
 # $(call need,PROGRAM,HOW TO INSTALL IT)
@@ -110,7 +111,8 @@ bench: need-rust tools
 	@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" exec $(TARGET)/release/quorate bench compare $(ARGS)
 
 bench-size: need-rust tools
-	$(BUILD_RELEASE)
+	$(BUILD_RELEASE) --bin quorate
+	$(BUILD_RELEASE) --bin quorate-backup
 	@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" exec $(TARGET)/release/quorate bench size \
 		--backup-program $(TARGET)/release/quorate-backup $(ARGS)
 
@@ -128,7 +130,8 @@ bench-faults: need-rust need-go
 
 bench-backup: need-rust need-go
 	@cargo xtask tools etcd s3
-	$(BUILD_RELEASE)
+	$(BUILD_RELEASE) --bin quorate
+	$(BUILD_RELEASE) --bin quorate-backup
 	QUORATE_OPERATOR=whole QUORATE_BIN=$(abspath $(TARGET))/release/quorate \
 	cargo test --workspace --test operator backup::bench -- --nocapture
 

@@ -68,8 +68,17 @@ pub(crate) fn everything() -> Result<Built> {
 ///
 /// # Errors The build failed; the compiler has printed its errors.
 pub(crate) fn release_member() -> Result<Built> {
-    let arguments = ["build", "--release", "--package=quorate", "--package=quorate-backup"];
-    cargo_json("build the member of a release", &arguments)
+    let common = ["build", "--release", "--package=quorate", "--package=quorate-backup"];
+    let mut built = Built::default();
+    // One call for each program. `quorate-backup` uses crc-fast, which is also a C library, so cargo
+    // compiles the dependencies of that crate with other options for LTO. The member shares some,
+    // and a call for both would not reuse the member of `make bench` or `make simulate`.
+    for program in ["quorate", "quorate-backup"] {
+        let arguments = [&common[..], &["--bin", program]].concat();
+        let name = format!("build {program} as for a release");
+        built.binaries.extend(cargo_json(&name, &arguments)?.binaries);
+    }
+    Ok(built)
 }
 
 /// Builds `quorate` with failpoints, and the tests that need it. Their directory is separate: the
