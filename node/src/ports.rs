@@ -172,7 +172,7 @@ fn bind(listeners: &[Listen]) -> Result<Vec<Bound>> {
             listen.flag
         );
         let listener = all_families(address, |address| tls::bind(address, listen.reuse_port));
-let listener = listener.map_err(|error| {
+        let listener = listener.map_err(|error| {
             anyhow!(error).context(format!(
                 "--{} {}: cannot listen on {address}; {advice}",
                 listen.flag, listen.url

@@ -118,7 +118,7 @@ impl<'a> Archive<'a> {
         let head = head.filter(|head| head.mac.is_some() || !self.needs_macs);
         let head = head.with_context(|| {
             let key = self.directory.head();
-let end = self.end;
+            let end = self.end;
             let lost = match self.store.codec.0 {
                 Some(_) => format!("{key} is missing, damaged or changed without the encryption key"),
                 None => format!("{key} is missing or damaged"),

@@ -51,9 +51,9 @@ fn a_reconcile_costs_as_much_with_a_thousand_clusters_as_with_a_hundred() {
         // The measurement is repeated if it includes a late action.
         let (cpu_ms, requests_per_s) = eventually("the end of the actions", PATIENCE, || {
             let start = Instant::now();
-let sent = operator.proxy.seen().len();
+            let sent = operator.proxy.seen().len();
             let before = operator.reconciles();
-let cpu = process::cpu(operator.pid());
+            let cpu = process::cpu(operator.pid());
             until("the reconciles", &|| {
                 operator.reconciles() >= before + RECONCILES
             });

@@ -122,7 +122,7 @@ async fn candidates_lead_in_order([mut first, mut second, mut observer]: [Client
 /// Starts a call of Lock, whose result is the key.
 fn lock(client: &Client, name: &'static str, lease: i64) -> JoinHandle<Result<Vec<u8>>> {
     let mut client = client.clone();
-let options = LockOptions::new().with_lease(lease);
+    let options = LockOptions::new().with_lease(lease);
     tokio::spawn(async move { Ok(client.lock(name, Some(options)).await?.key().to_vec()) })
 }
 
