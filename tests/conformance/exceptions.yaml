@@ -7,6 +7,7 @@
 #   also_with_etcd   etcd has the same outcome
 # not_run          functions that cannot pass and do not fail reliably either, with the reason
 # not_applicable   messages with which a suite skips a combination of its own parameters, as with etcd
+# inconclusive     messages with which a case skips itself after it has lost a race of its own; it then runs again
 
 e2e:
   entries:
@@ -132,6 +133,7 @@ integration:
 
 integration-watch:
   not_applicable: [please run 'make gofail-enable']
+  inconclusive: [drop not fast enough]
   not_run:
     TestV3WatchRestoreSnapshotUnsync: >-
       It expects the events of a snapshot and those of the entries after it in one response, for which etcd's watchers

@@ -15,6 +15,8 @@ pub(crate) struct Exceptions {
     #[serde(default)]
     not_applicable: Vec<String>,
     #[serde(default)]
+    inconclusive: Vec<String>,
+    #[serde(default)]
     not_run: BTreeMap<String, String>,
     #[serde(default)]
     entries: Vec<Entry>,
@@ -71,6 +73,17 @@ impl Exceptions {
     /// Whether a function is listed as one that does not run.
     pub(crate) fn excludes(&self, function: &str) -> bool {
         self.not_run.contains_key(function)
+    }
+
+    /// Whether a function must run again: a case has skipped itself after a race of its own, and
+    /// nothing else is wrong.
+    pub(crate) fn is_inconclusive(&self, cases: &[Case]) -> bool {
+        let has_lost_race = |case: &Case| {
+            case.outcome == Outcome::Skip
+                && self.inconclusive.iter().any(|text| case.output.contains(text))
+        };
+        cases.iter().any(has_lost_race)
+            && cases.iter().all(|case| has_lost_race(case) || self.judge(case).is_ok())
     }
 
     /// The verdict on a case; an error describes how it differs from the list.
@@ -135,4 +148,23 @@ fn a_case_must_end_as_listed() {
         };
         assert_eq!(exceptions.judge(&case).ok(), expected, "{case:?}");
     }
+}
+
+#[test]
+fn only_a_listed_skip_is_repeated_and_it_never_counts_as_a_pass() {
+    use Outcome::{Fail, Pass, Skip};
+    let exceptions: Exceptions =
+        serde_yaml::from_str("inconclusive: [too late]").expect("the list is valid");
+    let case = |outcome, output: &str| Case {
+        name: "TestA".to_owned(),
+        outcome,
+        duration: String::new(),
+        output: output.to_owned(),
+    };
+    assert!(exceptions.is_inconclusive(&[case(Skip, "too late"), case(Pass, "")]));
+    assert!(!exceptions.is_inconclusive(&[case(Skip, "too late"), case(Fail, "")]));
+    assert!(!exceptions.is_inconclusive(&[case(Fail, "too late")]));
+    assert!(!exceptions.is_inconclusive(&[case(Skip, "no IPv6")]));
+    assert!(!exceptions.is_inconclusive(&[]));
+    assert!(exceptions.judge(&case(Skip, "too late")).is_err());
 }

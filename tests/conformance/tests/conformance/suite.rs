@@ -13,6 +13,9 @@ use testkit::report_skipped_test;
 use crate::exceptions::{Exceptions, Verdict, is_in};
 use crate::sandbox::{Layout, Sandbox};
 
+/// A function that is inconclusive this often has failed.
+const ATTEMPTS_MAX: u32 = 10;
+
 /// A Go package of tests. Its lists only affect when a function runs: one that is in none of them runs
 /// in `make test-all` too, unless the whole suite is only in `make more`. A name that ends with `*`
 /// stands for all functions that begin with it.
@@ -141,9 +144,17 @@ impl Suite {
         let name = format!("{}-{}.log", self.name, function_of(test));
         let log = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
         let start = Instant::now();
-        let status = sandbox.run(test, &log);
-        let output = fs::read(&log).expect("the log was written");
-        let output = String::from_utf8_lossy(&output);
+        let mut attempts = 0;
+        let (status, output) = loop {
+            let status = sandbox.run(test, &log);
+            let output = fs::read(&log).expect("the log was written");
+            let output = String::from_utf8_lossy(&output).into_owned();
+            attempts += 1;
+            if attempts == ATTEMPTS_MAX || !exceptions.is_inconclusive(&Case::all(&output)) {
+                break (status, output);
+            }
+            publish(&format!("{}: {test}: inconclusive, runs again", self.name));
+        };
         let mut report = Report::new(test, &output, exceptions);
         if report.problems.is_empty() {
             fs::remove_file(&log).expect("the target directory is writable");
