@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use http_body::{Body, Frame};
+use raftpb::MessageType;
 use tokio::time::{Instant, Sleep};
 
 use crate::client::data_frame;
@@ -43,6 +44,8 @@ pub(crate) struct StreamWriterBody {
     encoder: Encoder,
     /// Taken from the queue and not encoded yet.
     batch: VecDeque<Queued>,
+    /// Whether an append was written to the connection.
+    has_sent_append: bool,
     buffer: BytesMut,
     interval: Duration,
     heartbeat: Pin<Box<Sleep>>,
@@ -77,6 +80,7 @@ impl StreamWriterBody {
             generation,
             encoder: Encoder::new(kind),
             batch: VecDeque::new(),
+            has_sent_append: false,
             buffer: BytesMut::new(),
             interval,
             heartbeat: Box::pin(tokio::time::sleep(interval)),
@@ -100,6 +104,7 @@ impl StreamWriterBody {
         let mut bytes = 0;
         while let Some(queued) = self.batch.pop_front() {
             self.encoder.encode(&queued.message, &mut self.buffer);
+            self.has_sent_append |= queued.message.msg_type == MessageType::MsgApp as i32;
             messages += 1;
             bytes += queued.bytes;
             if self.buffer.len() >= FRAME_BYTES_MAX {
@@ -148,7 +153,9 @@ impl Drop for StreamWriterBody {
         let bytes = self.batch.iter().map(|queued| queued.bytes).sum();
         stream_queue.subtract(self.batch.len(), bytes);
         let lost = stream_queue.detach(self.generation);
-        if lost || !self.batch.is_empty() {
+        // The socket may still have held appends. If only large packets are lost, nothing else tells
+        // the leader that they do not arrive.
+        if lost || !self.batch.is_empty() || self.has_sent_append {
             self.peer.report_unreachable();
         }
     }

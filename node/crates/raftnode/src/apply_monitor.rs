@@ -108,8 +108,13 @@ impl ApplyMonitor {
     pub(crate) fn set_fit(&mut self, is_fit: bool) {
         self.is_fit = is_fit;
         if !is_fit {
-            self.recovery_ticks = RECOVERY_TIMEOUTS * self.election_ticks;
+            self.stand_back();
         }
+    }
+
+    /// Leaves the leadership to the others for a while.
+    pub(crate) fn stand_back(&mut self) {
+        self.recovery_ticks = RECOVERY_TIMEOUTS * self.election_ticks;
     }
 
     /// Processes a tick, with the current commit index and applied index.

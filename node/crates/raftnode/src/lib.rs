@@ -52,6 +52,8 @@
 //! * **The apply monitor** (`apply_monitor.rs`). A leader that cannot apply committed entries
 //!   transfers its leadership. A follower in this state does not become a candidate, and rejects
 //!   appends that would exceed its memory limit.
+//! * **The commit monitor** (`commit_monitor.rs`). A leader whose disk or links keep a quorum from
+//!   storing entries steps down.
 //! * **Deterministic election timeouts**, drawn from the given generator after each call into
 //!   raft-rs that has changed the term, the role or the leader. The same inputs return the same
 //!   effects.
@@ -64,6 +66,7 @@ mod ack_dedup;
 mod admit;
 mod apply_monitor;
 mod bootstrap;
+mod commit_monitor;
 mod delivery;
 mod forwarded;
 mod log;

@@ -128,6 +128,11 @@ impl Log {
         self.compacted + 1
     }
 
+    /// The first index that can be read without the disk.
+    pub(crate) fn memory_first(&self) -> u64 {
+        self.memory_first
+    }
+
     /// The last index, or the compacted one if the log is empty.
     pub(crate) fn last(&self) -> u64 {
         self.memory_first + self.entries.len() as u64 - 1

@@ -9,13 +9,14 @@ use std::collections::BTreeMap;
 use marks::mark;
 use platform::Rng;
 use raft::eraftpb;
-use raft::{ProgressState, RawNode, SnapshotStatus, StateRole};
+use raft::{Progress, ProgressState, RawNode, SnapshotStatus, StateRole};
 use raftpb::{ConfState, Entry, MemberId, Message, MessageType, Snapshot, convert};
 
 use crate::ack_dedup::AckDedup;
 use crate::admit::{Refusal, View, admit};
 use crate::apply_monitor::{ApplyMonitor, Decision, Voter};
 use crate::bootstrap::{check_recovered, first_conf_state};
+use crate::commit_monitor::{CommitMonitor, Follower, Indexes, Source};
 use crate::delivery::Delivery;
 use crate::forwarded::Forwarded;
 use crate::log::Log;
@@ -41,6 +42,7 @@ pub struct RaftNode {
     unapplied_bytes_max: u64,
     follower_unapplied_bytes_max: u64,
     apply_monitor: ApplyMonitor,
+    commit_monitor: CommitMonitor,
     /// Ticks since the start.
     now: u64,
     /// Term, role and leader after the last call into raft-rs, see `on_raft_change`.
@@ -131,6 +133,7 @@ impl RaftNode {
             unapplied_bytes_max,
             follower_unapplied_bytes_max,
             apply_monitor: ApplyMonitor::new(election_ticks, applied),
+            commit_monitor: CommitMonitor::new(election_ticks.into()),
             now: 0,
             last_state: (0, StateRole::Leader, 0),
             reported: SoftState { leader: None, role: Role::Follower, term: hard_state.term },
@@ -198,6 +201,7 @@ impl RaftNode {
         }
         for peer in &inputs.unreachable {
             self.raw.report_unreachable(peer.0);
+            self.commit_monitor.messages_lost(peer.0);
         }
         for message in inputs.messages.drain(..) {
             self.on_message(message, true, effects);
@@ -715,7 +719,42 @@ impl RaftNode {
         }
         self.raw.tick();
         self.on_raft_change();
+        self.check_commits();
         self.check_leadership();
+    }
+
+    /// Steps down if this leader keeps the others from committing.
+    fn check_commits(&mut self) {
+        let raft = &self.raw.raft;
+        if raft.state != StateRole::Leader {
+            return;
+        }
+        let follower = |(id, progress): (u64, &Progress)| Follower {
+            id,
+            matched: progress.matched,
+            is_connected: self.is_connected(id),
+            source: match progress.state {
+                ProgressState::Snapshot => Source::Snapshot,
+                _ if progress.next_idx < raft.store().memory_first() => Source::Disk,
+                _ => Source::Memory,
+            },
+        };
+        let followers: Vec<Follower> = self.other_voters().map(follower).collect();
+        let log = &raft.raft_log;
+        let indexes =
+            Indexes { last: log.last_index(), committed: log.committed, persisted: log.persisted };
+        if self.commit_monitor.tick(indexes, &followers) {
+            mark!("leader that blocks the commits steps down");
+            tracing::warn!(
+                last_index = indexes.last,
+                committed = indexes.committed,
+                persisted = indexes.persisted,
+                "nothing commits, and the log of this leader hangs or its entries are lost on the way: stepping down; check its disk and its links"
+            );
+            // Its log is the longest, so it would win the next election.
+            self.apply_monitor.stand_back();
+            self.step_down();
+        }
     }
 
     /// Transfers the leadership or steps down if this leader cannot apply entries.
@@ -724,15 +763,10 @@ impl RaftNode {
         if raft.state != StateRole::Leader || raft.lead_transferee.is_some() {
             return;
         }
-        let id = raft.id;
-        let term = raft.term;
         let committed = raft.raft_log.committed;
-        let voters = raft.prs().conf().voters();
-        let others: Vec<Voter> = raft
-            .prs()
-            .iter()
-            .filter(|(other, _)| **other != id && voters.contains(**other))
-            .map(|(&id, progress)| Voter {
+        let others: Vec<Voter> = self
+            .other_voters()
+            .map(|(id, progress)| Voter {
                 id,
                 matched: progress.matched,
                 last_contact_ticks: self.contacts.get(&id).map(|tick| self.now - tick),
@@ -755,10 +789,26 @@ impl RaftNode {
                     applied = self.delivery.applied(),
                     "this leader applies no entries and no other voter took over: stepping down"
                 );
-                self.raw.raft.become_follower(term, raft::INVALID_ID);
-                self.on_raft_change();
+                self.step_down();
             }
         }
+    }
+
+    fn step_down(&mut self) {
+        let term = self.raw.raft.term;
+        self.raw.raft.become_follower(term, raft::INVALID_ID);
+        self.on_raft_change();
+    }
+
+    fn other_voters(&self) -> impl Iterator<Item = (u64, &Progress)> {
+        let raft = &self.raw.raft;
+        let members = raft.prs().iter().map(|(id, progress)| (*id, progress));
+        members.filter(|(id, _)| *id != raft.id && raft.prs().conf().voters().contains(*id))
+    }
+
+    /// Whether a peer has sent a message within an election timeout.
+    fn is_connected(&self, id: u64) -> bool {
+        self.contacts.get(&id).is_some_and(|tick| self.now - tick <= self.election_ticks)
     }
 
     /// Whether the limit of unapplied bytes is exceeded: the applier has stopped, or is slower than
@@ -796,6 +846,7 @@ impl RaftNode {
             self.reads.drop_forwarded();
         } else {
             self.apply_monitor.elected();
+            self.commit_monitor = CommitMonitor::new(self.election_ticks);
         }
     }
 
@@ -831,11 +882,11 @@ impl RaftNode {
         }
         let mut needed_from = applied + 1;
         if raft.state == StateRole::Leader {
-            let is_connected = |id: &u64| {
-                self.contacts.get(id).is_some_and(|tick| self.now - tick <= self.election_ticks)
-            };
             for (id, progress) in raft.prs().iter() {
-                if *id != raft.id && is_connected(id) && progress.state != ProgressState::Snapshot {
+                if *id != raft.id
+                    && self.is_connected(*id)
+                    && progress.state != ProgressState::Snapshot
+                {
                     needed_from = needed_from.min(progress.matched + 1);
                 }
             }

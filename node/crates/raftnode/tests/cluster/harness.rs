@@ -213,6 +213,8 @@ pub(crate) struct Cluster {
     pub wire: VecDeque<Message>,
     /// Pairs that are disconnected.
     pub cut: BTreeSet<(u64, u64)>,
+    /// Senders and receivers between which only messages without entries pass.
+    pub lost_appends: BTreeSet<(u64, u64)>,
     pub trace: Vec<String>,
     pub show_messages: bool,
     /// Whether requests for a snapshot get no response.
@@ -377,7 +379,9 @@ impl Cluster {
             }
             moved |= !self.wire.is_empty();
             while let Some(message) = self.wire.pop_front() {
-                if self.cut.contains(&(message.from, message.to)) {
+                let link = (message.from, message.to);
+                let is_too_large = !message.entries.is_empty() && self.lost_appends.contains(&link);
+                if is_too_large || self.cut.contains(&link) {
                     continue;
                 }
                 if let Some(node) = self.nodes.get_mut(&message.to) {

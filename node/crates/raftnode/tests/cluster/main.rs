@@ -2,6 +2,7 @@
 //! messages.
 
 mod admit;
+mod blocked;
 mod harness;
 mod node;
 mod script;
