@@ -40,6 +40,7 @@ mod withdrawal;
 mod workloads;
 mod world;
 
+pub use faults::Scenario;
 pub use report::{Failure, Report};
 pub use run::run;
 pub use subject::Subject;
@@ -83,6 +84,8 @@ pub enum Breakage {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options {
     pub breakage: Breakage,
+    /// Repeated in place of the kinds of faults that the seed would draw.
+    pub scenario: Option<Scenario>,
     /// Print each line of the trace to standard error.
     pub print: bool,
     /// Properties that are not checked, so that a deliberate fault reaches another one.

@@ -16,7 +16,7 @@ use clap::Parser;
 use serde::{Deserialize, Serialize};
 
 pub use self::summary::Summary;
-use crate::{Options, Report, Subject, run};
+use crate::{Options, Report, Scenario, Subject, run};
 
 /// One in this many seeds runs twice.
 const SEEDS_PER_REPETITION: u64 = 50;
@@ -40,6 +40,9 @@ struct Arguments {
     /// Run seeds for this many simulated days instead
     #[arg(long, conflicts_with = "seeds")]
     days: Option<f64>,
+    /// Repeat this sequence of faults, in place of the kinds that a seed would draw
+    #[arg(long)]
+    scenario: Option<Scenario>,
     /// Continue after a failure, and print only its last line
     #[arg(long)]
     keep_going: bool,
@@ -80,11 +83,14 @@ pub fn main() -> Result<()> {
     // The arguments on which a trace depends, besides its seed.
     let mut common = vec![format!("--program={}", program.display())];
     common.extend(subject.environment.iter().map(|variable| format!("--env={variable}")));
+    common.extend(arguments.scenario.map(Scenario::argument));
+    let options =
+        Options { scenario: arguments.scenario, print: arguments.trace, ..Options::default() };
     let count = if arguments.days.is_some() { u64::MAX } else { arguments.seeds };
     let seeds = arguments.first..arguments.first.saturating_add(count);
     if let Some(stride) = arguments.stride {
         for seed in seeds.step_by(stride) {
-            let outcome = serde_json::to_string(&run_seed(&subject, seed, false))?;
+            let outcome = serde_json::to_string(&run_seed(&subject, seed, options))?;
             writeln!(std::io::stdout(), "{outcome}")?;
         }
         return Ok(());
@@ -105,7 +111,7 @@ pub fn main() -> Result<()> {
     };
     let mut coverage = String::new();
     if let Some(seed) = arguments.seed {
-        take(run_seed(&subject, seed, arguments.trace));
+        take(run_seed(&subject, seed, options));
     } else if let Some(name) = &arguments.coverage {
         let folder = format!("node/crates/{name}/src/");
         subject.measure_coverage(&folder);
@@ -114,7 +120,7 @@ pub fn main() -> Result<()> {
             "{} has no lines of {folder}; use a release build",
             program.display()
         );
-        seeds.into_iter().all(|seed| take(run_seed(&subject, seed, false)));
+        seeds.into_iter().all(|seed| take(run_seed(&subject, seed, options)));
         coverage = summary::coverage(&subject, &folder);
     } else {
         let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
@@ -130,14 +136,13 @@ pub fn main() -> Result<()> {
 }
 
 /// Runs a seed, and some seeds twice.
-pub fn run_seed(subject: &Rc<Subject>, seed: u64, print: bool) -> Outcome {
+pub fn run_seed(subject: &Rc<Subject>, seed: u64, options: Options) -> Outcome {
     let began = summary::cpu_seconds();
-    let options = Options { print, ..Options::default() };
     let mut result = run(subject, seed, options).map_err(|failure| failure.to_string());
     let cpu_seconds = summary::cpu_seconds() - began;
     if let Ok(report) = &result
         && seed.is_multiple_of(SEEDS_PER_REPETITION)
-        && run(subject, seed, Options::default()).ok().as_ref() != Some(report)
+        && run(subject, seed, Options { print: false, ..options }).ok().as_ref() != Some(report)
     {
         result = Err(format!("seed {seed} has another trace when it runs again"));
     }

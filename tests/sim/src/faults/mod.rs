@@ -21,7 +21,7 @@ use self::conditions::{impose, isolate, links, others};
 use self::crashes::Crash;
 pub(crate) use self::crashes::{on_ambush, on_write};
 pub(crate) use self::damage::damage;
-use self::scenarios::Scenario;
+pub use self::scenarios::Scenario;
 use crate::clients::{self, any_member};
 use crate::cluster::{AwaitedLine, CLIENTS, DATA, Effect, LinkFault, SNAP, WAL};
 use crate::settings::SHORT_MEMORY;
@@ -105,6 +105,10 @@ const FAULTS: &[Fault] = &[
     Fault::Scenario(Scenario::OnlyPosts),
 ];
 
+/// Each takes a third of a run, so that a seed has at most one of them.
+const LONG_SCENARIOS: &[Scenario] =
+    &[Scenario::NoDatabase, Scenario::HungLeader, Scenario::SickLeader, Scenario::OnlyHeartbeats];
+
 pub(crate) fn start(world: &Rc<World>) {
     // Other faults could keep a deliberate one from happening, but reads are stale only with them.
     if matches!(world.options.breakage, Breakage::Nothing | Breakage::StaleRead) {
@@ -114,18 +118,27 @@ pub(crate) fn start(world: &Rc<World>) {
     world.spawn(breakages::run(world.clone()));
 }
 
-async fn cause_faults(world: Rc<World>) {
+/// The kinds of faults of a run.
+fn draw_kinds(world: &World) -> Vec<Fault> {
+    if let Some(scenario) = world.options.scenario {
+        return vec![Fault::Scenario(scenario)];
+    }
     let mut faults: Vec<Fault> = FAULTS.iter().copied().filter(|_| world.one_in(2)).collect();
     let is_memory_short =
         world.settings.memory == SHORT_MEMORY && world.settings.quota_bytes.is_none();
-    // The first takes a third of a run, and the second much real time.
-    faults.push(if world.one_in(20) {
-        Fault::Scenario(Scenario::NoDatabase)
+    faults.push(if world.one_in(5) {
+        Fault::Scenario(world.pick(LONG_SCENARIOS))
     } else if is_memory_short {
+        // It takes much real time.
         Fault::Scenario(Scenario::SleepingWatchers)
     } else {
         world.pick(FAULTS)
     });
+    faults
+}
+
+async fn cause_faults(world: Rc<World>) {
+    let faults = draw_kinds(&world);
     world.sleep(FAULTS_FROM_US).await;
     loop {
         let gap_us = world.between(0..world.settings.fault_gap_us);

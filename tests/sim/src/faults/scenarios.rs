@@ -3,17 +3,23 @@
 
 use std::rc::Rc;
 
-use futures::future::join;
+use clap::ValueEnum as _;
+use futures::future::{join, join_all};
 use simkernel::{DiskFault, MachineId};
 
-use super::conditions::{impose, isolate, others};
+use super::conditions::{impose, isolate, links, others};
 use super::crashes::{self, Crash};
-use crate::cluster::{Effect, LinkFault, SNAP};
+use super::{Fault, strike};
+use crate::cluster::{DATA, Effect, LinkFault, SNAP, WAL};
 use crate::world::World;
-use crate::{MILLISECOND_US, SECOND_US, clients};
+use crate::{MILLISECOND_US, SECOND_US, clients, liveness};
 
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Scenario {
+/// A fault of this length violates liveness, unless the cluster gets around it.
+const BEYOND_BOUND_US: u64 = liveness::BOUND_US + 10 * SECOND_US;
+
+/// A sequence of faults and calls.
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+pub enum Scenario {
     /// The leader is cut off, and gets more writes than the others commit meanwhile. It then receives
     /// a snapshot that ends inside its own log, and may restart with both.
     LongTail,
@@ -28,6 +34,21 @@ pub(super) enum Scenario {
     NoDatabase,
     /// Watchers of a follower do not read until its memory for clients is used up.
     SleepingWatchers,
+    /// The disk of the leader hangs while it cannot replicate to a follower: that one needs old entries
+    /// from the disk, or their link is cut.
+    HungLeader,
+    /// The leader alone has faults of its links or its disk, for longer than the bound of liveness.
+    SickLeader,
+    /// The large packets of the leader are lost, so that its heartbeats arrive, but not its entries.
+    OnlyHeartbeats,
+}
+
+impl Scenario {
+    /// The argument of `sim` that selects it.
+    pub fn argument(self) -> String {
+        let value = self.to_possible_value().expect("no scenario is hidden");
+        format!("--scenario={}", value.get_name())
+    }
 }
 
 pub(super) async fn play(world: &Rc<World>, scenario: Scenario) {
@@ -48,6 +69,16 @@ pub(super) async fn play(world: &Rc<World>, scenario: Scenario) {
         Scenario::NoDatabase => hang_databases(world).await,
         Scenario::SleepingWatchers => clients::oversleep(world, follower).await,
         Scenario::OnlyPosts => only_posts(world, follower).await,
+        // Liveness is only checked while the others are healthy.
+        Scenario::HungLeader | Scenario::SickLeader | Scenario::OnlyHeartbeats
+            if !world.cluster.borrow().conditions.is_empty() => {}
+        Scenario::HungLeader => hang_leader(world, leader, follower).await,
+        Scenario::SickLeader => sicken(world, leader).await,
+        Scenario::OnlyHeartbeats => {
+            let fault = LinkFault::LosesLarge { bytes_max: world.pick(&[400, 1400]) };
+            let effects = followers.into_iter().map(|to| Effect::Link { from: leader, to, fault });
+            impose(world, vec![leader], effects.collect(), BEYOND_BOUND_US).await;
+        }
     }
 }
 
@@ -98,4 +129,29 @@ async fn only_posts(world: &Rc<World>, follower: MachineId) {
         clients::burst(world, Some(follower), 4, 8);
     };
     join(impose(world, vec![follower], effects.collect(), 9 * SECOND_US), writes).await;
+}
+
+async fn hang_leader(world: &Rc<World>, leader: MachineId, follower: MachineId) {
+    let prefix = world.pick(&[DATA, DATA, WAL, SNAP]);
+    let mut effects = vec![Effect::Disk { machine: leader, prefix, fault: DiskFault::Hangs }];
+    if world.one_in(2) {
+        let unreachable = world.pick(&others(world, leader));
+        effects.extend(links(&[leader], &[unreachable], LinkFault::Cut));
+    }
+    let writes = async {
+        // The streams have timed out by then, and do not deliver these entries later.
+        world.sleep(6 * SECOND_US).await;
+        clients::burst(world, Some(leader), 8, 8);
+    };
+    join(isolate(world, follower, 8 * SECOND_US), writes).await;
+    impose(world, vec![leader], effects, BEYOND_BOUND_US).await;
+}
+
+async fn sicken(world: &Rc<World>, leader: MachineId) {
+    use Fault::{BadLinks, FailingDisk, FullDisk, HangingDisk, SlowDisk};
+    let kinds =
+        [BadLinks, BadLinks, BadLinks, BadLinks, FailingDisk, FullDisk, HangingDisk, SlowDisk];
+    let faults = (0..world.between(1..3))
+        .map(|_| Box::pin(strike(world, world.pick(&kinds), leader, BEYOND_BOUND_US)));
+    join_all(faults).await;
 }
