@@ -438,3 +438,21 @@ pub(crate) fn data_frame<E>(bytes: Bytes) -> Poll<Option<Result<Frame<Bytes>, E>
 pub(crate) fn exact_size(bytes: Option<&Bytes>) -> SizeHint {
     SizeHint::with_exact(bytes.map_or(0, Bytes::len) as u64)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Loopback loses nothing, so only the simulation shows the effect.
+    #[tokio::test]
+    async fn a_connection_that_waits_for_a_response_is_probed_as_soon_as_a_stream_times_out() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let tcp = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let socket = Socket::Tcp(tcp);
+        set_options(&socket, None);
+        let options = socket2::SockRef::from(socket.as_tcp().unwrap());
+        assert!(options.keepalive().unwrap());
+        assert!(options.tcp_keepalive_time().unwrap() <= Timeouts::default().read);
+        assert!(options.tcp_keepalive_interval().unwrap() <= Timeouts::default().read);
+    }
+}

@@ -334,6 +334,19 @@ fn a_renewal_that_waits_for_a_frozen_leader_follows_the_new_one() {
     assert!(took < Duration::from_millis(6600), "{took:?}");
 }
 
+/// For all that it knows, the others have elected a successor, which has granted that lease.
+#[test]
+fn a_leader_that_has_just_lost_its_quorum_reports_no_unknown_lease_as_expired() {
+    const UNKNOWN: i64 = 7;
+    let Some((mut cluster, _)) = start(&Spec::of(Kind::Quorate, 2)) else {
+        return report_skipped_test("unknown_lease", MISSING);
+    };
+    assert_eq!(renew(&cluster.members[0], UNKNOWN).expect("a quorum confirms it"), 0);
+    cluster.members[1].kill();
+    let error = renew(&cluster.members[0], UNKNOWN).expect_err("nobody confirms it");
+    assert_eq!(error.code(), Code::Unavailable, "{error}");
+}
+
 /// With one member, no election extends the lease.
 #[test]
 fn a_pause_of_the_whole_cluster_does_not_count_against_a_lease() {
