@@ -143,6 +143,12 @@ impl Peer {
         }
     }
 
+    pub(crate) fn report_stream_ended(&self) {
+        if !self.is_stopped() {
+            self.raft.report_stream_ended(self.id);
+        }
+    }
+
     pub(crate) fn pick_url(&self) -> PeerUrl {
         self.picker.lock().pick()
     }

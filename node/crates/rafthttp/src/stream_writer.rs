@@ -153,10 +153,10 @@ impl Drop for StreamWriterBody {
         let bytes = self.batch.iter().map(|queued| queued.bytes).sum();
         stream_queue.subtract(self.batch.len(), bytes);
         let lost = stream_queue.detach(self.generation);
-        // The socket may still have held appends. If only large packets are lost, nothing else tells
-        // the leader that they do not arrive.
-        if lost || !self.batch.is_empty() || self.has_sent_append {
+        if lost || !self.batch.is_empty() {
             self.peer.report_unreachable();
+        } else if self.has_sent_append {
+            self.peer.report_stream_ended();
         }
     }
 }

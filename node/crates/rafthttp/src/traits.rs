@@ -39,6 +39,10 @@ pub trait Raft: Send + Sync + 'static {
     /// Messages to this peer were lost; raft stops optimistic replication to it.
     fn report_unreachable(&self, member: MemberId);
 
+    /// A stream that has carried appends to this peer has ended, and its socket may still have held
+    /// some. If only large packets are lost, nothing else shows that they do not arrive.
+    fn report_stream_ended(&self, member: MemberId);
+
     /// The result of [`crate::Handle::send_snapshot`] for the snapshot of this index. Called
     /// exactly once for each transfer; the error contains the reason of a failure.
     fn report_snapshot(&self, member: MemberId, index: u64, delivered: Result<(), String>);

@@ -9,7 +9,8 @@
 //! Without a leader, reads and lease renewals end too, and a snapshot must be sent anew. So the leader
 //! stays unless it has a sign of a fault on its side, and the others may be a quorum without it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Election timeouts without a commit after which the leader steps down.
 const BLOCKED_TIMEOUTS: u64 = 3;
@@ -17,6 +18,14 @@ const BLOCKED_TIMEOUTS: u64 = 3;
 /// The same if the quorum of the others needs silent voters. These are more often down than cut off
 /// from the leader alone, and then no election helps.
 const BLOCKED_TIMEOUTS_IN_DOUBT: u64 = 10;
+
+/// A link is bad once it has lost messages at least this far apart. One reset, or the end of the
+/// peer's process, causes several reports within a shorter time.
+const LOSSES_SPAN_MIN: Duration = Duration::from_secs(2);
+
+/// A loss is forgotten after this time. A bad link has lost more by then: a stream that is stuck ends
+/// after five seconds, and a failed snapshot is repeated after at most ten.
+const LOSS_MEMORY: Duration = Duration::from_secs(20);
 
 /// The indexes of the leader's log.
 #[derive(Debug, Clone, Copy, Default)]
@@ -53,38 +62,71 @@ enum Obstacle {
     Nothing,
     /// The leader's disk, or the link from the leader.
     Leader,
-    /// Its own disk, as far as the leader can tell.
+    /// Its own disk, or the time that it needs to catch up.
     Itself,
     /// It is silent.
     Unknown,
 }
 
-/// See the documentation of this module. Each term as leader has a new one.
+/// A time in which entries wait, and none commits.
 #[derive(Debug, Default)]
-pub(crate) struct CommitMonitor {
-    election_ticks: u64,
-    /// The leader's indexes at the last tick.
-    indexes: Indexes,
-    /// Ticks for which entries have waited without a commit.
-    blocked_ticks: u64,
+struct Blockage {
+    ticks: u64,
+    /// The last index at its start. Under load, even a healthy follower never has the newest one.
+    awaited: u64,
     /// Ticks for which entries have waited without a write of the own log.
     unwritten_ticks: u64,
-    /// The matched indexes at the last tick, while nothing commits.
+    /// The matched indexes at the last tick.
     matched: BTreeMap<u64, u64>,
-    /// Peers to which messages were lost since the last commit, and since they last stored an entry.
-    lossy: BTreeSet<u64>,
+    /// For each peer, since it has last received something.
+    losses: BTreeMap<u64, Losses>,
+}
+
+/// The times of the first and the last loss, from the start of the blockage.
+#[derive(Debug, Clone, Copy)]
+struct Losses {
+    first: Duration,
+    last: Duration,
+}
+
+/// See the documentation of this module.
+#[derive(Debug)]
+pub(crate) struct CommitMonitor {
+    election_ticks: u64,
+    tick: Duration,
+    /// The leader's indexes at the last tick.
+    indexes: Indexes,
+    blockage: Blockage,
 }
 
 impl CommitMonitor {
-    pub(crate) fn new(election_ticks: u64) -> CommitMonitor {
-        CommitMonitor { election_ticks, ..CommitMonitor::default() }
+    pub(crate) fn new(election_ticks: u64, tick: Duration) -> CommitMonitor {
+        CommitMonitor {
+            election_ticks,
+            tick,
+            indexes: Indexes::default(),
+            blockage: Blockage::default(),
+        }
     }
 
-    /// Must be called when messages to a peer were lost.
-    pub(crate) fn messages_lost(&mut self, peer: u64) {
-        if self.blocked_ticks > 0 {
-            self.lossy.insert(peer);
+    /// Must be called when this member is not the leader. Returns whether a leadership has ended in
+    /// which nothing had committed for long.
+    pub(crate) fn reset(&mut self) -> bool {
+        self.indexes = Indexes::default();
+        std::mem::take(&mut self.blockage).ticks >= BLOCKED_TIMEOUTS * self.election_ticks
+    }
+
+    /// Must be called when appends or a snapshot for a connected peer may be lost.
+    pub(crate) fn lost(&mut self, peer: u64) {
+        if self.blockage.ticks > 0 {
+            let now = self.blocked_for();
+            self.blockage.losses.entry(peer).or_insert(Losses { first: now, last: now }).last = now;
         }
+    }
+
+    /// Must be called when a peer has received a snapshot.
+    pub(crate) fn delivered(&mut self, peer: u64) {
+        self.blockage.losses.remove(&peer);
     }
 
     /// Processes a tick of the leader, and returns whether it must step down.
@@ -92,33 +134,35 @@ impl CommitMonitor {
         let before = std::mem::replace(&mut self.indexes, indexes);
         let is_blocked = before.last > before.committed && indexes.committed == before.committed;
         if !is_blocked {
-            *self = CommitMonitor { indexes, ..CommitMonitor::new(self.election_ticks) };
+            self.blockage = Blockage { awaited: indexes.last, ..Blockage::default() };
             return false;
         }
-        self.blocked_ticks += 1;
+        let now = self.blocked_for();
+        let blockage = &mut self.blockage;
+        blockage.ticks += 1;
         let is_unwritten = before.last > before.persisted && indexes.persisted == before.persisted;
-        self.unwritten_ticks = if is_unwritten { self.unwritten_ticks + 1 } else { 0 };
+        blockage.unwritten_ticks = if is_unwritten { blockage.unwritten_ticks + 1 } else { 0 };
+        blockage.losses.retain(|_, losses| now - losses.last <= LOSS_MEMORY);
         for follower in followers {
-            if self.matched.insert(follower.id, follower.matched) != Some(follower.matched) {
-                self.lossy.remove(&follower.id);
+            if blockage.matched.insert(follower.id, follower.matched) != Some(follower.matched) {
+                blockage.losses.remove(&follower.id);
             }
         }
-        // Newer entries may still be on their way to a healthy follower.
-        self.is_in_the_way(before.last, followers)
+        self.is_in_the_way(followers)
     }
 
-    fn is_in_the_way(&self, awaited: u64, followers: &[Follower]) -> bool {
+    fn is_in_the_way(&self, followers: &[Follower]) -> bool {
         let count = |obstacle| {
-            followers.iter().filter(|follower| self.obstacle(follower, awaited) == obstacle).count()
+            followers.iter().filter(|follower| self.obstacle(follower) == obstacle).count()
         };
         // A snapshot can take minutes, and would never arrive if each leader gave up before that.
-        let sends_snapshot = followers
-            .iter()
-            .any(|follower| follower.is_connected && follower.source == Source::Snapshot);
+        let sends_snapshot = followers.iter().any(|follower| {
+            follower.source == Source::Snapshot && self.obstacle(follower) == Obstacle::Itself
+        });
         let fault_ticks = if self.does_log_hang() {
-            self.unwritten_ticks
+            self.blockage.unwritten_ticks
         } else if count(Obstacle::Leader) > 0 && !sends_snapshot {
-            self.blocked_ticks
+            self.blockage.ticks
         } else {
             return false;
         };
@@ -128,13 +172,16 @@ impl CommitMonitor {
         able + count(Obstacle::Unknown) >= quorum && fault_ticks >= timeouts * self.election_ticks
     }
 
-    fn obstacle(&self, follower: &Follower, awaited: u64) -> Obstacle {
+    fn obstacle(&self, follower: &Follower) -> Obstacle {
         let waits_for_disk = follower.source != Source::Memory && self.does_log_hang();
+        let losses = self.blockage.losses.get(&follower.id);
+        let is_link_bad =
+            losses.is_some_and(|losses| losses.last - losses.first >= LOSSES_SPAN_MIN);
         if !follower.is_connected {
             Obstacle::Unknown
-        } else if follower.matched >= awaited {
+        } else if follower.matched >= self.blockage.awaited {
             Obstacle::Nothing
-        } else if waits_for_disk || self.lossy.contains(&follower.id) {
+        } else if waits_for_disk || is_link_bad {
             Obstacle::Leader
         } else {
             Obstacle::Itself
@@ -142,6 +189,10 @@ impl CommitMonitor {
     }
 
     fn does_log_hang(&self) -> bool {
-        self.unwritten_ticks >= BLOCKED_TIMEOUTS * self.election_ticks
+        self.blockage.unwritten_ticks >= BLOCKED_TIMEOUTS * self.election_ticks
+    }
+
+    fn blocked_for(&self) -> Duration {
+        self.tick.saturating_mul(u32::try_from(self.blockage.ticks).unwrap_or(u32::MAX))
     }
 }

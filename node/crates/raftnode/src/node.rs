@@ -133,7 +133,7 @@ impl RaftNode {
             unapplied_bytes_max,
             follower_unapplied_bytes_max,
             apply_monitor: ApplyMonitor::new(election_ticks, applied),
-            commit_monitor: CommitMonitor::new(election_ticks.into()),
+            commit_monitor: CommitMonitor::new(election_ticks.into(), tick),
             now: 0,
             last_state: (0, StateRole::Leader, 0),
             reported: SoftState { leader: None, role: Role::Follower, term: hard_state.term },
@@ -191,18 +191,7 @@ impl RaftNode {
         for ready in inputs.snapshots_ready.drain(..) {
             self.on_snapshot_ready(ready.peer, ready.snapshot);
         }
-        for sent in &inputs.snapshots_sent {
-            let progress = self.raw.raft.prs().get(sent.peer.0);
-            if progress.is_none_or(|progress| progress.pending_snapshot != sent.index) {
-                continue; // a transfer of an earlier term
-            }
-            let status = if sent.ok { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
-            self.raw.report_snapshot(sent.peer.0, status);
-        }
-        for peer in &inputs.unreachable {
-            self.raw.report_unreachable(peer.0);
-            self.commit_monitor.messages_lost(peer.0);
-        }
+        self.on_transport(inputs);
         for message in inputs.messages.drain(..) {
             self.on_message(message, true, effects);
         }
@@ -444,6 +433,41 @@ impl RaftNode {
     }
 
     // ---- messages ----
+
+    /// Processes the reports on what was sent.
+    fn on_transport(&mut self, inputs: &Inputs) {
+        for sent in &inputs.snapshots_sent {
+            let peer = sent.peer.0;
+            let progress = self.raw.raft.prs().get(peer);
+            if progress.is_none_or(|progress| progress.pending_snapshot != sent.index) {
+                continue; // a transfer of an earlier term
+            }
+            if sent.ok {
+                self.raw.report_snapshot(peer, SnapshotStatus::Finish);
+                self.commit_monitor.delivered(peer);
+            } else {
+                self.raw.report_snapshot(peer, SnapshotStatus::Failure);
+                self.count_loss(peer);
+            }
+        }
+        for peer in &inputs.unreachable {
+            self.raw.report_unreachable(peer.0);
+            self.count_loss(peer.0);
+        }
+        // Not reported to raft, which would send a follower whose disk hangs the same entries again
+        // after each heartbeat.
+        for peer in &inputs.streams_ended {
+            self.count_loss(peer.0);
+        }
+    }
+
+    /// A loss says nothing about the link if the peer is down, or if a snapshot fills the link.
+    fn count_loss(&mut self, peer: u64) {
+        let state = self.raw.raft.prs().get(peer).map(|progress| progress.state);
+        if self.is_connected(peer) && state != Some(ProgressState::Snapshot) {
+            self.commit_monitor.lost(peer);
+        }
+    }
 
     /// `is_proof`: the message came from the process at the URL of its sender, and can therefore
     /// prove a loss of entries, see [`Stop::LostEntries`].
@@ -751,8 +775,6 @@ impl RaftNode {
                 persisted = indexes.persisted,
                 "nothing commits, and the log of this leader hangs or its entries are lost on the way: stepping down; check its disk and its links"
             );
-            // Its log is the longest, so it would win the next election.
-            self.apply_monitor.stand_back();
             self.step_down();
         }
     }
@@ -844,9 +866,12 @@ impl RaftNode {
         if raft.state != StateRole::Leader {
             raft.mut_store().drop_pending();
             self.reads.drop_forwarded();
+            if self.commit_monitor.reset() {
+                // Its log is the longest, so it would be likely to win the next election.
+                self.apply_monitor.stand_back();
+            }
         } else {
             self.apply_monitor.elected();
-            self.commit_monitor = CommitMonitor::new(self.election_ticks);
         }
     }
 

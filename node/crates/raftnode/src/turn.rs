@@ -21,7 +21,7 @@ pub struct Config {
     /// The minimum number of ticks without a leader before a campaign. The actual timeout is drawn
     /// from `election_ticks..2 * election_ticks` after each change of term, role or leader.
     pub election_ticks: u32,
-    /// The duration of a tick, only for the log.
+    /// The duration of a tick, for the log and for times that follow those of the transport.
     pub tick: std::time::Duration,
     /// Ticks after which a read index is requested again if there was no response (etcd: 500 ms).
     pub read_retry_ticks: u32,
@@ -147,6 +147,8 @@ pub struct Inputs {
     pub snapshots_sent: Vec<SnapshotSent>,
     /// Peers to which a message could not be sent.
     pub unreachable: Vec<MemberId>,
+    /// Peers to which a stream of appends has ended. The last ones may have arrived or not.
+    pub streams_ended: Vec<MemberId>,
     /// Messages from peers. The admission check rejects invalid ones.
     pub messages: Vec<Message>,
     /// Messages that anyone may have sent in the name of a peer, see [`Stop::LostEntries`].
@@ -188,6 +190,7 @@ impl Inputs {
         self.snapshots_ready.clear();
         self.snapshots_sent.clear();
         self.unreachable.clear();
+        self.streams_ended.clear();
         self.messages.clear();
         self.posted.clear();
         self.transfer_to = None;

@@ -249,6 +249,16 @@ fn a_hanging_peer_becomes_inactive() {
 }
 
 #[test]
+fn the_end_of_a_stream_that_has_carried_appends_is_reported_although_none_is_queued() {
+    let (a, b) = pair();
+    a.transport.send(vec![append(a.id, b.id, 1, &Bytes::from_static(b"value"))]);
+    eventually("the append has arrived", || b.record.received(Type::MsgApp) == 1);
+    b.transport.remove_peer(a.id);
+    eventually("the end is reported", || a.record.streams_ended.load(Ordering::Relaxed) > 0);
+    assert_eq!(a.record.unreachable.load(Ordering::Relaxed), 0, "no loss is certain");
+}
+
+#[test]
 fn a_paused_peer_exchanges_no_messages() {
     let (a, b) = pair();
     a.transport.pause(b.id);

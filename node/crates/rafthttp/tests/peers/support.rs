@@ -39,6 +39,7 @@ pub(crate) struct Record {
     pub refuse: AtomicBool,
     pub removed: Mutex<Vec<MemberId>>,
     pub unreachable: AtomicUsize,
+    pub streams_ended: AtomicUsize,
     pub snapshot_reports: Mutex<Vec<(MemberId, bool)>>,
     pub removal_reports: AtomicUsize,
     pub databases: Mutex<Vec<Database>>,
@@ -93,6 +94,10 @@ impl Raft for Record {
 
     fn report_unreachable(&self, _member: MemberId) {
         self.unreachable.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn report_stream_ended(&self, _member: MemberId) {
+        self.streams_ended.fetch_add(1, Ordering::Relaxed);
     }
 
     fn report_snapshot(&self, member: MemberId, _index: u64, delivered: Result<(), String>) {

@@ -1,5 +1,6 @@
 //! A leader that sends heartbeats, but commits nothing. It is n1 in all tests.
 
+use raftnode::{SnapshotReady, SnapshotSent};
 use raftpb::MemberId;
 
 use crate::harness::{Cluster, ELECTION_TICKS};
@@ -8,6 +9,7 @@ fn cluster(voters: &[u64], seed: u64) -> Cluster {
     let mut cluster = Cluster::new(voters, seed);
     cluster.elect(1);
     cluster.tick_all(1);
+    cluster.trace.clear();
     cluster
 }
 
@@ -31,9 +33,26 @@ fn run(cluster: &mut Cluster, timeouts: u32) {
     for _ in 0..timeouts {
         cluster.tick_all(ELECTION_TICKS);
         for (from, to) in cluster.lost_appends.clone() {
-            cluster.node(from).inputs.unreachable.push(MemberId(to));
+            cluster.node(from).inputs.streams_ended.push(MemberId(to));
         }
     }
+}
+
+fn has_left(cluster: &Cluster) -> bool {
+    cluster.trace.iter().any(|line| line.starts_with("n1 Follower"))
+}
+
+/// Begins the transfer for which a follower waits. Returns the report that ends it with a failure.
+fn begin_snapshot(cluster: &mut Cluster, follower: u64) -> SnapshotSent {
+    // The response to a heartbeat makes the leader ask for it.
+    cluster.read(1);
+    let leader = cluster.node(1);
+    let snapshot = Some(leader.machine.to_snapshot());
+    leader.inputs.snapshots_ready.push(SnapshotReady { peer: MemberId(follower), snapshot });
+    cluster.turn(1);
+    cluster.wire.clear();
+    let sent = cluster.node(1).inputs.snapshots_sent.pop().expect("it was sent");
+    SnapshotSent { ok: false, ..sent }
 }
 
 #[track_caller]
@@ -42,8 +61,7 @@ fn assert_stays(cluster: &mut Cluster, timeouts: u32) {
     cluster.put(1, "waits=1");
     run(cluster, timeouts);
     assert!(!cluster.node(2).machine.keys.contains_key("waits"));
-    let has_left = cluster.trace.iter().any(|line| line.starts_with("n1 Follower"));
-    assert!(!has_left, "{:#?}", cluster.trace);
+    assert!(!has_left(cluster), "{:#?}", cluster.trace);
 }
 
 #[track_caller]
@@ -109,7 +127,57 @@ fn a_leader_stays_if_the_others_are_no_quorum_without_it() {
 fn a_healthy_leader_waits_for_the_snapshot_that_its_quorum_needs() {
     let mut cluster = cluster(&[1, 2, 3, 4, 5], 1);
     leave_behind(&mut cluster, &[5]);
+    begin_snapshot(&mut cluster, 5);
     cluster.crash(3);
-    cluster.crash(4);
+    cluster.lost_appends.extend([(1, 4), (1, 5)]);
     assert_stays(&mut cluster, 15);
+}
+
+#[test]
+fn a_leader_does_not_wait_for_a_snapshot_that_keeps_failing() {
+    let mut cluster = cluster(&[1, 2, 3], 1);
+    leave_behind(&mut cluster, &[3]);
+    cluster.lost_appends.insert((1, 2));
+    let mut failure = begin_snapshot(&mut cluster, 3);
+    for _ in 0..2 {
+        assert_stays(&mut cluster, 5);
+        cluster.node(1).inputs.snapshots_sent.push(failure);
+        failure = begin_snapshot(&mut cluster, 3);
+    }
+    run(&mut cluster, 1);
+    assert!(has_left(&cluster));
+}
+
+#[test]
+fn a_follower_that_lacks_only_the_newest_entries_counts_as_healthy() {
+    let mut cluster = cluster(&[1, 2, 3], 1);
+    leave_behind(&mut cluster, &[3]);
+    cluster.node(1).slow_disk = true;
+    cluster.node(2).slow_disk = true;
+    for _ in 0..4 * ELECTION_TICKS {
+        cluster.put(1, "load=1");
+        let follower = cluster.node(2);
+        while follower.unwritten.len() > 5 {
+            follower.inputs.persisted = follower.unwritten.pop_front().map(|write| write.number);
+        }
+        cluster.tick_all(1);
+    }
+    assert!(has_left(&cluster));
+}
+
+#[test]
+fn single_resets_and_the_downtime_of_a_peer_are_no_bad_link() {
+    let mut cluster = cluster(&[1, 2, 3, 4, 5], 1);
+    cluster.node(3).slow_disk = true;
+    cluster.crash(4);
+    cluster.crash(5);
+    for second in 0..30 {
+        let inputs = &mut cluster.node(1).inputs;
+        inputs.unreachable.extend([MemberId(4), MemberId(5)]);
+        inputs.streams_ended.extend([2, 3, 28].contains(&second).then_some(MemberId(3)));
+        assert_stays(&mut cluster, 1);
+    }
+    cluster.restart(4);
+    cluster.node(4).slow_disk = true;
+    assert_stays(&mut cluster, 1);
 }

@@ -88,6 +88,15 @@ impl RaftInbox {
         });
     }
 
+    /// A stream of appends to this peer has ended.
+    pub fn stream_ended(&self, peer: MemberId) {
+        self.change(|inputs| {
+            if !inputs.streams_ended.contains(&peer) {
+                inputs.streams_ended.push(peer);
+            }
+        });
+    }
+
     /// Entries that were not in memory any more, read from the WAL.
     pub fn fetched(&self, fetched: raftnode::Fetched) {
         self.change(|inputs| inputs.fetched.push(fetched));

@@ -103,6 +103,10 @@ impl Raft for Inbound {
         self.inbox.unreachable(member);
     }
 
+    fn report_stream_ended(&self, member: MemberId) {
+        self.inbox.stream_ended(member);
+    }
+
     fn removal(&self, member: MemberId) -> Option<String> {
         self.peer_diagnostics.removal(member)
     }
