@@ -1,12 +1,13 @@
-//! Runs the simulation: some seeds, one of them twice, and one run for each deliberate fault.
+//! Runs the simulation: some seeds, one of them twice, the scenarios of a blocked leader, and one run
+//! for each deliberate fault.
 #![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 
 use std::rc::Rc;
 
-use sim::{Breakage, Failure, Options, Report, Subject, run};
+use sim::{Breakage, Options, Report, Scenario, Subject, run};
 
 /// Seeds of `make test`. `QUORATE_SEED_FIRST` selects others, and `QUORATE_SEEDS` another number.
-const SEEDS: u64 = 4;
+const SEEDS: u64 = 3;
 
 /// Any change of the member changes what a seed does, so a deliberate fault gets several.
 const ATTEMPTS: u64 = 30;
@@ -14,9 +15,8 @@ const ATTEMPTS: u64 = 30;
 #[test]
 fn seeds_hold_all_properties() {
     let subject = subject();
-    let reports: Vec<Report> = testplatform::seeds(0..SEEDS)
-        .map(|seed| passed(run(&subject, seed, Options::default())))
-        .collect();
+    let reports: Vec<Report> =
+        testplatform::seeds(0..SEEDS).map(|seed| passed(&subject, seed, None)).collect();
     let sum = |of: fn(&Report) -> u64| reports.iter().map(of).sum::<u64>();
     assert!(sum(|report| report.completed) > 0, "{reports:?}");
     assert!(sum(|report| report.events) > 0, "{reports:?}");
@@ -29,9 +29,19 @@ fn seeds_hold_all_properties() {
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     let subject = subject();
-    let first = passed(run(&subject, 9, Options::default()));
+    let first = passed(&subject, 9, None);
     assert!(first.members == 3 && first.system_calls > 10_000, "{first:?}");
-    assert_eq!(first, passed(run(&subject, 9, Options::default())));
+    assert_eq!(first, passed(&subject, 9, None));
+}
+
+#[test]
+fn a_leader_that_blocks_the_commits_is_replaced() {
+    let subject = subject();
+    for scenario in [Scenario::HungLeader, Scenario::OnlyHeartbeats] {
+        let mut reached =
+            (0..ATTEMPTS).flat_map(|seed| passed(&subject, seed, Some(scenario)).reached);
+        assert!(reached.any(|mark| mark.contains("blocks the commits")), "{scenario:?}");
+    }
 }
 
 #[test]
@@ -56,13 +66,13 @@ fn subject() -> Rc<Subject> {
     Rc::new(Subject::read(&testkit::quorate()).expect("the member is built"))
 }
 
-fn passed(result: Result<Report, Failure>) -> Report {
-    result.unwrap_or_else(|failure| {
+fn passed(subject: &Rc<Subject>, seed: u64, scenario: Option<Scenario>) -> Report {
+    run(subject, seed, Options { scenario, ..Options::default() }).unwrap_or_else(|failure| {
         let program = testkit::quorate();
         let program = program.display();
-        let seed = failure.seed;
+        let scenario = scenario.map(Scenario::argument).unwrap_or_default();
         let simulation = env!("CARGO_BIN_EXE_sim");
-        panic!("{failure}\nto repeat it: {simulation} --program={program} --seed={seed} --trace")
+        panic!("{failure}\nto repeat it: {simulation} --program={program} --seed={seed} --trace {scenario}")
     })
 }
 

@@ -201,7 +201,8 @@ async fn cause(world: Rc<World>, fault: Fault, target: MachineId) {
 }
 
 async fn strike(world: &Rc<World>, fault: Fault, target: MachineId, us: u64) {
-    if !world.has_faults() {
+    let must_wait = matches!(fault, Fault::Scenario(scenario) if !scenario.can_begin(world));
+    if must_wait || !world.has_faults() {
         return;
     }
     world.counters.borrow_mut().faults += 1;

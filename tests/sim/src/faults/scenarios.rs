@@ -49,6 +49,15 @@ impl Scenario {
         let value = self.to_possible_value().expect("no scenario is hidden");
         format!("--scenario={}", value.get_name())
     }
+
+    /// Those that test liveness need a healthy majority without the leader.
+    pub(super) fn can_begin(self, world: &World) -> bool {
+        if !matches!(self, Scenario::HungLeader | Scenario::SickLeader | Scenario::OnlyHeartbeats) {
+            return true;
+        }
+        let voters = world.properties.borrow().logs.membership().voters();
+        voters.len() >= 3 && world.cluster.borrow().conditions.is_empty()
+    }
 }
 
 pub(super) async fn play(world: &Rc<World>, scenario: Scenario) {
@@ -69,16 +78,9 @@ pub(super) async fn play(world: &Rc<World>, scenario: Scenario) {
         Scenario::NoDatabase => hang_databases(world).await,
         Scenario::SleepingWatchers => clients::oversleep(world, follower).await,
         Scenario::OnlyPosts => only_posts(world, follower).await,
-        // Liveness is only checked while the others are healthy.
-        Scenario::HungLeader | Scenario::SickLeader | Scenario::OnlyHeartbeats
-            if !world.cluster.borrow().conditions.is_empty() => {}
         Scenario::HungLeader => hang_leader(world, leader, follower).await,
         Scenario::SickLeader => sicken(world, leader).await,
-        Scenario::OnlyHeartbeats => {
-            let fault = LinkFault::LosesLarge { bytes_max: world.pick(&[400, 1400]) };
-            let effects = followers.into_iter().map(|to| Effect::Link { from: leader, to, fault });
-            impose(world, vec![leader], effects.collect(), BEYOND_BOUND_US).await;
-        }
+        Scenario::OnlyHeartbeats => only_heartbeats(world, leader, follower).await,
     }
 }
 
@@ -138,12 +140,7 @@ async fn hang_leader(world: &Rc<World>, leader: MachineId, follower: MachineId) 
         let unreachable = world.pick(&others(world, leader));
         effects.extend(links(&[leader], &[unreachable], LinkFault::Cut));
     }
-    let writes = async {
-        // The streams have timed out by then, and do not deliver these entries later.
-        world.sleep(6 * SECOND_US).await;
-        clients::burst(world, Some(leader), 8, 8);
-    };
-    join(isolate(world, follower, 8 * SECOND_US), writes).await;
+    leave_behind(world, leader, follower).await;
     impose(world, vec![leader], effects, BEYOND_BOUND_US).await;
 }
 
@@ -154,4 +151,25 @@ async fn sicken(world: &Rc<World>, leader: MachineId) {
     let faults = (0..world.between(1..3))
         .map(|_| Box::pin(strike(world, world.pick(&kinds), leader, BEYOND_BOUND_US)));
     join_all(faults).await;
+}
+
+async fn only_heartbeats(world: &Rc<World>, leader: MachineId, follower: MachineId) {
+    if world.one_in(2) {
+        leave_behind(world, leader, follower).await;
+    }
+    let fault = LinkFault::LosesLarge { bytes_max: world.pick(&[400, 1400]) };
+    let effects =
+        others(world, leader).into_iter().map(|to| Effect::Link { from: leader, to, fault });
+    let writes = async { clients::burst(world, Some(leader), 8, 4) };
+    join(impose(world, vec![leader], effects.collect(), BEYOND_BOUND_US), writes).await;
+}
+
+/// Afterwards the follower needs old entries, or a snapshot.
+async fn leave_behind(world: &Rc<World>, leader: MachineId, follower: MachineId) {
+    let writes = async {
+        // The streams have timed out by then, and do not deliver these entries later.
+        world.sleep(6 * SECOND_US).await;
+        clients::burst(world, Some(leader), 8, 8);
+    };
+    join(isolate(world, follower, 8 * SECOND_US), writes).await;
 }
