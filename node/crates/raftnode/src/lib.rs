@@ -73,6 +73,7 @@ mod log;
 mod logger;
 mod node;
 mod outbox;
+mod probes;
 mod proposals;
 mod reads;
 mod removed_leader;

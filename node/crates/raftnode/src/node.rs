@@ -22,6 +22,7 @@ use crate::forwarded::Forwarded;
 use crate::log::Log;
 use crate::logger::logger;
 use crate::outbox::coalesce;
+use crate::probes::Probes;
 use crate::proposals::{Batch, entry_of};
 use crate::reads::Reads;
 use crate::removed_leader::{RemovedLeader, rejects_vote};
@@ -52,6 +53,7 @@ pub struct RaftNode {
     writes: Writes,
     delivery: Delivery,
     ack_dedup: AckDedup,
+    probes: Probes,
     forwarded: Forwarded,
     reads: Reads,
     /// See [`Config::tick`].
@@ -140,6 +142,7 @@ impl RaftNode {
             writes: Writes::new(hard_state, recovered.hard_state),
             delivery: Delivery::new(applied),
             ack_dedup: AckDedup::default(),
+            probes: Probes::default(),
             forwarded: Forwarded::new(u64::from(read_timeout_ticks)),
             reads: Reads::new(
                 first_context,
@@ -455,7 +458,7 @@ impl RaftNode {
             self.count_loss(peer.0);
         }
         // Not reported to raft, which would send a follower whose disk hangs the same entries again
-        // after each heartbeat.
+        // in each tick.
         for peer in &inputs.streams_ended {
             self.count_loss(peer.0);
         }
@@ -540,7 +543,7 @@ impl RaftNode {
     fn step_inner(&mut self, message: Message) -> Result<(), Refusal> {
         let message = convert::message_to_raft(message)?;
         // The only expected error is a proposal beyond the limit of uncommitted bytes.
-        let stepped = self.raw.step(message);
+        let stepped = self.probes.step(&mut self.raw, message);
         self.on_raft_change();
         stepped.map_err(|_| Refusal::NotNow("raft has rejected the message"))
     }
@@ -715,6 +718,7 @@ impl RaftNode {
 
     fn tick(&mut self, effects: &mut Effects) {
         self.now += 1;
+        self.probes.tick();
         self.forwarded.expire(self.now);
         if let Some((_, removed_leader)) = &mut self.removed {
             removed_leader.tick(&mut effects.messages);

@@ -1213,6 +1213,28 @@ fn a_leader_that_cannot_apply_accepts_proposals_up_to_its_memory_limit() {
 }
 
 #[test]
+fn reads_repeat_a_probe_only_once_in_a_tick() {
+    let mut cluster = three();
+    cluster.crash(2);
+    cluster.node(3).slow_disk = true;
+    cluster.put(1, "a=1");
+    cluster.node(1).inputs.unreachable.push(MemberId(3));
+    cluster.tick_all(1);
+    cluster.show_messages = true;
+    for _ in 0..3 {
+        cluster.tick_all(1);
+        for _ in 0..10 {
+            cluster.read(1);
+        }
+    }
+    let count = |start| cluster.trace.iter().filter(|line| line.starts_with(start)).count();
+    assert_eq!(count("n1 read ok"), 30);
+    assert_eq!(count("n1 → n3 MsgApp"), 3);
+    cluster.sync(3);
+    assert!(cluster.node(1).machine.keys.contains_key("a"));
+}
+
+#[test]
 fn a_member_that_cannot_apply_votes_for_one_that_can() {
     // The seed draws the election timeouts.
     for seed in 0..40 {
