@@ -33,6 +33,9 @@ const PATH: &str = "/raft/snapshot";
 /// The response is empty or one line.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
+/// A database of this size may be wholly in the buffers of the connection, and is saved in a moment.
+const SMALL_BYTES_MAX: u64 = 8 << 20;
+
 /// Sends one snapshot and reports the result.
 pub(crate) async fn send(
     caller: Arc<Caller>,
@@ -54,7 +57,8 @@ pub(crate) async fn send(
     let in_flight = InFlight { peer: peer.clone(), started, ended: false };
     let mut head = BytesMut::new();
     put_sized(&message, &mut head);
-    let posting = post(&caller, &url, PATH, head.freeze(), source);
+    let on_stuck = || caller.raft.report_snapshot_stuck(peer.id);
+    let posting = post(&caller, &url, PATH, head.freeze(), source, on_stuck);
     let posted = logging_slow_transfer(total_bytes, posting).await;
     in_flight.end(posted.is_ok());
     match posted {
@@ -147,14 +151,17 @@ impl Drop for InFlight {
     }
 }
 
-/// Posts `head` and then a database, and expects 204.
+/// Posts `head` and then a database, and expects 204. Calls `on_stuck` repeatedly while the transfer
+/// has not moved for a third of the time after which it is aborted.
 pub(crate) async fn post(
     caller: &Caller,
     url: &PeerUrl,
     path: &'static str,
     head: Bytes,
     source: Box<dyn SnapshotSource>,
+    on_stuck: impl Fn(),
 ) -> Result<(), Error> {
+    let is_small = source.total_bytes() <= SMALL_BYTES_MAX;
     let progress = Arc::new(Mutex::new(Progress { at: Instant::now(), sent: false, failed: None }));
     let body = SnapshotBody {
         head: Some(head),
@@ -168,9 +175,10 @@ pub(crate) async fn post(
         let text = read_whole(body, ANSWER_BYTES_MAX, url, path).await?;
         check_post(&caller.config, url.with(path), head.status, &head.headers, &text)
     };
+    let stall = stalled(&progress, &caller.config.timeouts, is_small, on_stuck);
     let outcome = tokio::select! {
         outcome = exchange => outcome,
-        waited = stalled(&progress, &caller.config.timeouts) => Err(Error::Timeout { url: url.with(path), waited }),
+        waited = stall => Err(Error::Timeout { url: url.with(path), waited }),
     };
     // An error of the reader is the cause of the broken connection.
     match (outcome, progress.lock().failed.take()) {
@@ -188,10 +196,16 @@ struct Progress {
 }
 
 /// Returns when there was no progress for too long.
-async fn stalled(progress: &Mutex<Progress>, timeouts: &Timeouts) -> Duration {
+async fn stalled(
+    progress: &Mutex<Progress>,
+    timeouts: &Timeouts,
+    is_small: bool,
+    on_stuck: impl Fn(),
+) -> Duration {
+    let stuck_after = timeouts.snapshot_stall / 3;
     let began = Instant::now();
     loop {
-        let (deadline, limit) = {
+        let (deadline, limit, is_stuck) = {
             let progress = progress.lock();
             let limit = if progress.sent {
                 // The receiver reads the database twice, perhaps from a disk that is slower than the
@@ -201,12 +215,16 @@ async fn stalled(progress: &Mutex<Progress>, timeouts: &Timeouts) -> Duration {
             } else {
                 timeouts.snapshot_stall
             };
-            (progress.at + limit, limit)
+            let is_stuck = (is_small || !progress.sent) && progress.at.elapsed() >= stuck_after;
+            (progress.at + limit, limit, is_stuck)
         };
+        if is_stuck {
+            on_stuck();
+        }
         if Instant::now() >= deadline {
             return limit;
         }
-        tokio::time::sleep_until(deadline.min(Instant::now() + timeouts.snapshot_stall)).await;
+        tokio::time::sleep_until(deadline.min(Instant::now() + stuck_after / 10)).await;
     }
 }
 

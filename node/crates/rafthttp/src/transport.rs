@@ -213,7 +213,7 @@ impl Handle {
         let url = peer.ok_or(Error::NoUrl { what: "the database" })?.pick_url();
         let head = token.to_be_bytes().to_vec().into();
         let caller = &self.parts.snapshots;
-        snapshot_sender::post(caller, &url, repair::DATABASE_PATH, head, source).await
+        snapshot_sender::post(caller, &url, repair::DATABASE_PATH, head, source, || ()).await
     }
 
     /// Adds a peer and dials it. An existing peer and this member itself are ignored; a remote

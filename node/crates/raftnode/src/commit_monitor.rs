@@ -124,6 +124,13 @@ impl CommitMonitor {
         }
     }
 
+    /// Must be called while the snapshot for a connected peer has not moved for long. Its failure would
+    /// come too late, so this counts as losses from the start of the blockage.
+    pub(crate) fn stuck(&mut self, peer: u64) {
+        let losses = Losses { first: Duration::ZERO, last: self.blocked_for() };
+        self.blockage.losses.insert(peer, losses);
+    }
+
     /// Must be called when a peer has received a snapshot.
     pub(crate) fn delivered(&mut self, peer: u64) {
         self.blockage.losses.remove(&peer);

@@ -439,6 +439,11 @@ impl RaftNode {
 
     /// Processes the reports on what was sent.
     fn on_transport(&mut self, inputs: &Inputs) {
+        for peer in &inputs.snapshots_stuck {
+            if self.is_connected(peer.0) {
+                self.commit_monitor.stuck(peer.0);
+            }
+        }
         for sent in &inputs.snapshots_sent {
             let peer = sent.peer.0;
             let progress = self.raw.raft.prs().get(peer);

@@ -149,6 +149,8 @@ pub struct Inputs {
     pub unreachable: Vec<MemberId>,
     /// Peers to which a stream of appends has ended. The last ones may have arrived or not.
     pub streams_ended: Vec<MemberId>,
+    /// Peers whose snapshot has not moved for long.
+    pub snapshots_stuck: Vec<MemberId>,
     /// Messages from peers. The admission check rejects invalid ones.
     pub messages: Vec<Message>,
     /// Messages that anyone may have sent in the name of a peer, see [`Stop::LostEntries`].
@@ -191,6 +193,7 @@ impl Inputs {
         self.snapshots_sent.clear();
         self.unreachable.clear();
         self.streams_ended.clear();
+        self.snapshots_stuck.clear();
         self.messages.clear();
         self.posted.clear();
         self.transfer_to = None;

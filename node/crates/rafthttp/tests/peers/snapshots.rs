@@ -118,7 +118,23 @@ fn a_stalled_transfer_is_aborted() {
     b.add_peer(&a);
     send(&a, b.id, 1 << 20, End::Hangs);
     assert_eq!(report(&a), [(b.id, false)]);
+    assert!(a.record.snapshots_stuck.load(Ordering::Relaxed) > 0);
     eventually("b has discarded the database", || b.record.events.lock().contains(&"discarded"));
+}
+
+#[test]
+fn a_small_snapshot_without_a_response_is_reported_as_stuck_and_can_still_arrive() {
+    let a = Member::start_with(1, |config| {
+        config.timeouts.snapshot_stall = std::time::Duration::from_millis(1500);
+    });
+    let b = Member::start(2);
+    a.add_peer(&b);
+    b.add_peer(&a);
+    b.record.hold_saving.store(true, Ordering::Relaxed);
+    send(&a, b.id, 1 << 10, End::Whole);
+    eventually("it is stuck", || a.record.snapshots_stuck.load(Ordering::Relaxed) > 0);
+    b.record.hold_saving.store(false, Ordering::Relaxed);
+    assert_eq!(report(&a), [(b.id, true)]);
 }
 
 #[test]

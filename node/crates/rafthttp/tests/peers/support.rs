@@ -40,6 +40,7 @@ pub(crate) struct Record {
     pub removed: Mutex<Vec<MemberId>>,
     pub unreachable: AtomicUsize,
     pub streams_ended: AtomicUsize,
+    pub snapshots_stuck: AtomicUsize,
     pub snapshot_reports: Mutex<Vec<(MemberId, bool)>>,
     pub removal_reports: AtomicUsize,
     pub databases: Mutex<Vec<Database>>,
@@ -98,6 +99,10 @@ impl Raft for Record {
 
     fn report_stream_ended(&self, _member: MemberId) {
         self.streams_ended.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn report_snapshot_stuck(&self, _member: MemberId) {
+        self.snapshots_stuck.fetch_add(1, Ordering::Relaxed);
     }
 
     fn report_snapshot(&self, member: MemberId, _index: u64, delivered: Result<(), String>) {

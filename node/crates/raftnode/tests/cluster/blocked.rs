@@ -149,6 +149,18 @@ fn a_leader_does_not_wait_for_a_snapshot_that_keeps_failing() {
 }
 
 #[test]
+fn a_leader_does_not_wait_for_a_snapshot_that_is_stuck() {
+    let mut cluster = cluster(&[1, 2, 3], 1);
+    leave_behind(&mut cluster, &[3]);
+    cluster.lost_appends.insert((1, 2));
+    begin_snapshot(&mut cluster, 3);
+    assert_stays(&mut cluster, 10);
+    cluster.node(1).inputs.snapshots_stuck.push(MemberId(3));
+    run(&mut cluster, 1);
+    assert!(has_left(&cluster));
+}
+
+#[test]
 fn a_follower_that_lacks_only_the_newest_entries_counts_as_healthy() {
     let mut cluster = cluster(&[1, 2, 3], 1);
     leave_behind(&mut cluster, &[3]);

@@ -81,20 +81,17 @@ impl RaftInbox {
 
     /// A message to this peer was lost.
     pub fn unreachable(&self, peer: MemberId) {
-        self.change(|inputs| {
-            if !inputs.unreachable.contains(&peer) {
-                inputs.unreachable.push(peer);
-            }
-        });
+        self.change(|inputs| add_once(&mut inputs.unreachable, peer));
     }
 
     /// A stream of appends to this peer has ended.
     pub fn stream_ended(&self, peer: MemberId) {
-        self.change(|inputs| {
-            if !inputs.streams_ended.contains(&peer) {
-                inputs.streams_ended.push(peer);
-            }
-        });
+        self.change(|inputs| add_once(&mut inputs.streams_ended, peer));
+    }
+
+    /// The snapshot for this peer has not moved for long.
+    pub fn snapshot_stuck(&self, peer: MemberId) {
+        self.change(|inputs| add_once(&mut inputs.snapshots_stuck, peer));
     }
 
     /// Entries that were not in memory any more, read from the WAL.
@@ -115,5 +112,11 @@ impl RaftInbox {
     /// Advances raft's clock, for an earlier first election.
     pub(crate) fn advance_ticks(&self, ticks: u32) {
         self.change(|inputs| inputs.ticks += ticks);
+    }
+}
+
+fn add_once(peers: &mut Vec<MemberId>, peer: MemberId) {
+    if !peers.contains(&peer) {
+        peers.push(peer);
     }
 }

@@ -107,6 +107,10 @@ impl Raft for Inbound {
         self.inbox.stream_ended(member);
     }
 
+    fn report_snapshot_stuck(&self, member: MemberId) {
+        self.inbox.snapshot_stuck(member);
+    }
+
     fn removal(&self, member: MemberId) -> Option<String> {
         self.peer_diagnostics.removal(member)
     }
