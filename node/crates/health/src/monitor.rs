@@ -98,6 +98,8 @@ pub struct Peers {
     pub silent: usize,
     /// Those that refuse connections.
     pub down: usize,
+    /// Whether the leader is among those that have served the read.
+    pub leader_serves: bool,
 }
 
 impl Peers {
@@ -278,7 +280,7 @@ impl Monitor {
     /// The cause of reads that stall.
     fn stall(&self, peers: Peers) -> Option<Finding> {
         let stalled = seconds(READ_STALLED);
-        let Peers { voters, serving, silent, down } = peers;
+        let Peers { voters, serving, silent, down, .. } = peers;
         let others = voters.saturating_sub(usize::from(!self.last.is_learner));
         if !self.last.has_leader {
             if serving > 0 {
@@ -330,7 +332,9 @@ impl Monitor {
         }
         // A peer that is silent may be the leader. Then this member is not the sick one, and an election
         // will follow.
-        let suspects_leader = self.last.has_leader && peers.serving < quorum::need(peers.voters);
+        let suspects_leader = self.last.has_leader
+            && !peers.leader_serves
+            && peers.serving < quorum::need(peers.voters);
         if (self.is_leader_new() || suspects_leader) && !was_withdrawn {
             Service::Serving
         } else if peers.serving > 0 {

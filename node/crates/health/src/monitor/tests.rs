@@ -2,9 +2,10 @@
 
 use super::*;
 
-const BOTH_SERVE: Peers = Peers { voters: 3, serving: 2, silent: 0, down: 0 };
-const BOTH_SILENT: Peers = Peers { voters: 3, serving: 0, silent: 2, down: 0 };
-const NONE_BETTER: Peers = Peers { voters: 3, serving: 0, silent: 0, down: 0 };
+const BOTH_SERVE: Peers = Peers { serving: 2, ..NONE_BETTER };
+const BOTH_SILENT: Peers = Peers { silent: 2, ..NONE_BETTER };
+const NONE_BETTER: Peers =
+    Peers { voters: 3, serving: 0, silent: 0, down: 0, leader_serves: false };
 
 struct Member {
     monitor: Monitor,
@@ -78,12 +79,14 @@ impl Member {
 fn a_stalled_member_withdraws_only_if_the_others_may_do_better() {
     use Cause::{CutOff, FallsBehind, NoQuorum, Overloaded};
     use Service::{Isolated, Serving, Withdrawn};
-    let peers = |voters, serving, silent| Peers { voters, serving, silent, down: 0 };
+    let peers = |voters, serving, silent| Peers { voters, serving, silent, ..NONE_BETTER };
     for (has_leader, peers, service, cause) in [
         (true, BOTH_SERVE, Withdrawn, FallsBehind),
         (false, peers(3, 1, 1), Withdrawn, CutOff),
         (false, BOTH_SILENT, Isolated, CutOff),
         (true, peers(3, 1, 1), Serving, FallsBehind),
+        (true, Peers { leader_serves: true, ..peers(3, 1, 1) }, Withdrawn, FallsBehind),
+        (true, Peers { leader_serves: true, ..peers(3, 1, 0) }, Serving, FallsBehind),
         (true, NONE_BETTER, Serving, Overloaded),
         (true, peers(3, 1, 0), Serving, FallsBehind),
         (false, NONE_BETTER, Serving, NoQuorum),
@@ -150,7 +153,7 @@ fn a_member_returns_at_once_and_after_each_relapse_later() {
 
 #[test]
 fn an_unstable_member_returns_as_soon_as_it_is_needed() {
-    for peers in [Peers { voters: 3, serving: 1, silent: 0, down: 0 }, BOTH_SILENT] {
+    for peers in [Peers { serving: 1, ..NONE_BETTER }, BOTH_SILENT] {
         let mut member = Member::stalled(true, BOTH_SERVE);
         member.samples_until_return();
         member.serves_reads = false;

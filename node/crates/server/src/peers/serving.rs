@@ -19,16 +19,21 @@ enum Answer {
 
 impl Peers {
     /// Checks all other voters at the same time.
-    pub(crate) async fn check_serving(&self) -> health::Peers {
+    pub(crate) async fn check_serving(&self, leader: MemberId) -> health::Peers {
         let cluster = self.state.get().cluster.get();
-        let others = cluster.voters().filter(|voter| voter.id != self.id);
-        let answers = join_all(others.map(|voter| self.check_voter(voter.id))).await;
+        let others: Vec<MemberId> =
+            cluster.voters().map(|voter| voter.id).filter(|id| *id != self.id).collect();
+        let answers = join_all(others.iter().map(|id| self.check_voter(*id))).await;
         let count = |wanted: Answer| answers.iter().filter(|answer| **answer == wanted).count();
         health::Peers {
             voters: cluster.voters().count(),
             serving: count(Answer::Serving),
             silent: count(Answer::Silent),
             down: count(Answer::Down),
+            leader_serves: others
+                .iter()
+                .zip(&answers)
+                .any(|(id, answer)| *id == leader && *answer == Answer::Serving),
         }
     }
 
