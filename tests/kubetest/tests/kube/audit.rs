@@ -32,7 +32,12 @@ pub(crate) fn run() {
     }
     cluster.start_all();
     let urls: Vec<_> = cluster.members.iter().map(|member| member.client_url.as_str()).collect();
-    let flags = vec![format!("--etcd-servers={}", urls.join(",")), "--event-ttl=1s".to_owned()];
+    let flags = vec![
+        format!("--etcd-servers={}", urls.join(",")),
+        "--event-ttl=1s".to_owned(),
+        // The watch at the end begins with the first revision.
+        "--etcd-compaction-interval=0".to_owned(),
+    ];
     let control = Control::start_api_server(&cluster.dir().join("control"), flags);
     let kubectl = |words: &[&str]| control.kubectl(words).unwrap_or_else(|error| panic!("{error}"));
     let event = cluster.dir().join("event.yaml");
@@ -70,7 +75,9 @@ pub(crate) fn run() {
         let mut changes = BTreeSet::<Change>::new();
         while changes.last().is_none_or(|change| change.0 < last) {
             let response = tokio::time::timeout(SOON, stream.message()).await.expect("in time");
-            for event in response.expect("events").expect("no end").events {
+            let response = response.expect("events").expect("no end");
+            assert!(!response.canceled, "{response:?}");
+            for event in response.events {
                 let is_deletion = event.r#type() == EventType::Delete;
                 let kv = event.kv.expect("a pair");
                 changes.insert((
