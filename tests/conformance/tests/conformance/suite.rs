@@ -13,8 +13,9 @@ use testkit::report_skipped_test;
 use crate::exceptions::{Exceptions, Verdict, is_in};
 use crate::sandbox::{Layout, Sandbox};
 
-/// A function that is inconclusive this often has failed.
-const ATTEMPTS_MAX: u32 = 10;
+/// A function that is inconclusive this often has failed. One that relies on the 100 ms for which etcd
+/// delays old events loses its race about every other time.
+const ATTEMPTS_MAX: u32 = 50;
 
 /// A Go package of tests. Its lists only affect when a function runs: one that is in none of them runs
 /// in `make test-all` too, unless the whole suite is only in `make more`. A name that ends with `*`
