@@ -6,7 +6,7 @@
 //! snapshot from the disk that hangs, or whose link is bad. Another leader could, so this one steps
 //! down. A transfer would not do, because its target must first receive the whole log.
 //!
-//! Without a leader, reads and lease renewals end too, and a snapshot must be sent anew. So the leader
+//! Without a leader, reads and lease renewals end too, and a snapshot must be sent again. So the leader
 //! stays unless it has a sign of a fault on its side, and the others may be a quorum without it.
 
 use std::collections::BTreeMap;

@@ -31,18 +31,18 @@ pub(super) async fn run(member: Arc<Member>, raft_client: Arc<RaftClient>) {
     loop {
         // Results first: after a pause of the process, they are older than the sample that is due.
         tokio::select! {
-                    biased;
-                    () = &mut read, if !read.is_terminated() => monitor.read_served(),
-                    checked = &mut peers, if !peers.is_terminated() => monitor.peers_checked(checked),
-                    _ = samples.tick() => {
-                        signs.tick(&member);
-                        monitor.sample(sample(&member, &mut status));
-                        if monitor.begins_check(!peers.is_terminated()) {
-                            let leader = MemberId(member.progress.leader());
-        peers.set(member.peers.check_serving(leader).fuse());
-                        }
-                    }
+            biased;
+            () = &mut read, if !read.is_terminated() => monitor.read_served(),
+            checked = &mut peers, if !peers.is_terminated() => monitor.peers_checked(checked),
+            _ = samples.tick() => {
+                signs.tick(&member);
+                monitor.sample(sample(&member, &mut status));
+                if monitor.begins_check(!peers.is_terminated()) {
+                    let leader = MemberId(member.progress.leader());
+                    peers.set(member.peers.check_serving(leader).fuse());
                 }
+            }
+        }
         if monitor.begins_read() {
             read.set(read_until_served(&raft_client).fuse());
         }
