@@ -292,12 +292,13 @@ impl Log {
         fetching.waiting
     }
 
-    /// The WAL does not have the entries: compacts the log up to the first entry in memory.
+    /// The WAL does not have the entries: compacts the first of them, so that the peer gets a snapshot.
+    /// The later ones stay, because the snapshot may end before them.
     pub(crate) fn fetch_failed(&mut self, from: u64) -> Vec<GetEntriesContext> {
         let waiting = self.fetched(from, Vec::new());
-        if from > self.compacted && self.memory_first > self.first() {
+        if (self.first()..self.memory_first).contains(&from) {
             mark!("entries for a follower cannot be read from the wal");
-            self.compact(self.memory_first - 1);
+            self.compact(from);
         }
         waiting
     }

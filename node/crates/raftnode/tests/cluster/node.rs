@@ -763,6 +763,28 @@ fn entries_that_are_no_longer_in_memory_are_read_from_the_wal() {
     assert!(cluster.trace.iter().any(|line| line.contains("requests a snapshot")));
 }
 
+/// The database is behind the applied index, and stays there while its disk is full.
+#[test]
+fn an_old_snapshot_replaces_entries_that_the_wal_has_lost() {
+    let mut cluster = three();
+    cluster.crash(3);
+    cluster.put(1, "deleted=1");
+    let snapshot = cluster.node(1).machine.to_snapshot();
+    cluster.node(1).disk.entries.clear();
+    cluster.tick(1, 2 * ELECTION_TICKS);
+    let value = "x".repeat(300_000);
+    for n in 0..40 {
+        cluster.put(1, &format!("k{n}={value}"));
+    }
+    cluster.hold_snapshots = true;
+    cluster.restart(3);
+    cluster.tick(1, 3);
+    let ready = SnapshotReady { peer: MemberId(3), snapshot: Some(snapshot) };
+    cluster.node(1).inputs.snapshots_ready.push(ready);
+    cluster.tick(1, 3);
+    assert_eq!(cluster.node(3).machine.keys.len(), 41);
+}
+
 #[test]
 fn proposals_of_one_turn_are_sent_in_one_append() {
     let mut cluster = three();

@@ -33,6 +33,9 @@ impl BackgroundWork for BackgroundPool {
         self.runtime.spawn_blocking(move || {
             let state = state.get();
             let database = state.backend.snapshot();
+            // If it ends before the log begins, raft requests another. Entries that have changed
+            // nothing cause no commit by themselves, so that one would be the same.
+            state.backend.request_commit();
             let cluster = state.cluster.get();
             let made = snapshots::of_committed(&database, cluster.cluster_id(), cluster.local_id());
             let snapshot = match made {

@@ -595,6 +595,45 @@ impl Outbound for Sent {
     }
 }
 
+fn background_pool(parts: &Parts, runtime: &tokio::runtime::Runtime) -> BackgroundPool {
+    let Parts { disk, config, bootstrapped, shared, .. } = parts;
+    let hold = LogHold::new(shared.progress.clone(), Arc::default(), config.storage.wal_dir());
+    let snapshotter = bootstrapped.snapshotter.clone();
+    BackgroundPool {
+        runtime: runtime.handle().clone(),
+        inbox: shared.inbox.clone(),
+        state: shared.state.clone(),
+        pinned: shared.pinned.clone(),
+        hold: Arc::new(hold),
+        wal: bootstrapped.wal.reader(),
+        received: received_databases(config.clone(), disk.clone(), snapshotter),
+    }
+}
+
+/// Raft rejects a snapshot that ends before its log begins, and requests the next one.
+#[test]
+fn snapshots_for_a_peer_come_to_include_entries_that_have_changed_nothing() {
+    const PEER: MemberId = MemberId(7);
+    let runtime = runtime();
+    let parts = parts();
+    let background = background_pool(&parts, &runtime);
+    let Parts { mut bootstrapped, shared, .. } = parts;
+    let first = &bootstrapped.recovered.entries[0];
+    bootstrapped.applier.apply_entry(first, &|_| false, Duration::ZERO).expect("the first member");
+    bootstrapped.committer.commit().expect("a commit");
+    bootstrapped.applier.writer().end_entry(2, 2);
+    assert!(!bootstrapped.committer.wait(Duration::ZERO), "such an entry causes no commit");
+
+    shared.pinned.set_leader(true);
+    let is_pinned = |index| shared.pinned.take(PEER).is_some_and(|db| db.applied().index == index);
+    background.make_snapshot(PEER);
+    until("the first snapshot", || is_pinned(1));
+    assert!(bootstrapped.committer.wait(Duration::ZERO), "a commit is due");
+    bootstrapped.committer.commit().expect("a commit");
+    background.make_snapshot(PEER);
+    until("a snapshot with the last entry", || is_pinned(2));
+}
+
 /// Counts the requested snapshots.
 struct Counted(BackgroundPool, Arc<AtomicUsize>);
 
@@ -622,23 +661,12 @@ fn promise_07_commits_continue_while_the_creation_of_a_snapshot_is_blocked() {
     let (unblock, blocked) = mpsc::channel::<()>();
     pool.spawn_blocking(move || blocked.recv());
 
-    let Parts { disk, config, mut bootstrapped, shared, .. } = parts();
+    let parts = parts();
+    let background = background_pool(&parts, &pool);
+    let Parts { mut bootstrapped, shared, .. } = parts;
     let id = bootstrapped.id;
     let first = bootstrapped.recovered.entries[0].clone();
     let wanted: Arc<AtomicUsize> = Arc::default();
-    let background = BackgroundPool {
-        runtime: pool.handle().clone(),
-        inbox: shared.inbox.clone(),
-        state: shared.state.clone(),
-        pinned: shared.pinned.clone(),
-        hold: Arc::new(LogHold::new(
-            shared.progress.clone(),
-            Arc::default(),
-            config.storage.wal_dir(),
-        )),
-        wal: bootstrapped.wal.reader(),
-        received: received_databases(config, disk, bootstrapped.snapshotter.clone()),
-    };
     let background = Counted(background, wanted.clone());
     let recovered = Recovered {
         conf_state: ConfState {
