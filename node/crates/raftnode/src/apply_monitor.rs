@@ -21,6 +21,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::voters::Voter;
+
 /// Election timeouts after which a leader that has committed entries, but applies none, transfers
 /// its leadership. With a lower value, a slow disk, which the other members may also have, would be
 /// treated like a failed one.
@@ -44,16 +46,6 @@ const RETRY_TIMEOUTS: u64 = 10;
 /// Failed attempts after which a leader that applies nothing steps down. One is not enough, because
 /// an entry can take long on every member.
 const ATTEMPTS: u32 = 2;
-
-/// A voter other than the leader, as the leader sees it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Voter {
-    pub id: u64,
-    /// The index up to which its log matches the leader's.
-    pub matched: u64,
-    /// Ticks since its last message; `None` if there was none.
-    pub last_contact_ticks: Option<u64>,
-}
 
 /// The action that a leader should take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -171,13 +163,9 @@ impl ApplyMonitor {
         if self.is_fit && !self.is_stalled() || self.retry_ticks > 0 {
             return Decision::Stay;
         }
-        let is_connected = |voter: &&Voter| {
-            voter.last_contact_ticks.is_some_and(|ticks| ticks <= self.election_ticks)
-        };
         let next = voters
             .iter()
-            .filter(is_connected)
-            .filter(|voter| !self.tried.contains(&voter.id))
+            .filter(|voter| voter.is_connected && !self.tried.contains(&voter.id))
             .max_by_key(|voter| (voter.matched, std::cmp::Reverse(voter.id)));
         if let Some(next) = next {
             self.tried.insert(next.id);
@@ -199,6 +187,7 @@ impl ApplyMonitor {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::voters::Source;
 
     const TIMEOUT: u64 = 10;
 
@@ -212,12 +201,12 @@ mod tests {
         }
     }
 
-    fn voter(id: u64, matched: u64, last_contact_ticks: Option<u64>) -> Voter {
-        Voter { id, matched, last_contact_ticks }
+    fn voter(id: u64, matched: u64, is_connected: bool) -> Voter {
+        Voter { id, matched, is_connected, source: Source::Memory }
     }
 
     fn two() -> [Voter; 2] {
-        [voter(2, 8, Some(0)), voter(3, 9, Some(1))]
+        [voter(2, 8, true), voter(3, 9, true)]
     }
 
     #[test]
@@ -237,7 +226,7 @@ mod tests {
         ticks(&mut monitor, LEADER_STALLED_TIMEOUTS * TIMEOUT - 1, 9, 5);
         assert_eq!(monitor.decide(&two()), Decision::Stay);
         monitor.tick(9, 5);
-        let voters = [two()[0], two()[1], voter(4, 9, None), voter(5, 9, Some(11))];
+        let voters = [two()[0], two()[1], voter(4, 9, false)];
         assert_eq!(monitor.decide(&voters), Decision::Transfer(3));
         assert_eq!(monitor.decide(&voters), Decision::Transfer(2));
         assert_eq!(monitor.decide(&voters), Decision::Stay);
@@ -275,7 +264,7 @@ mod tests {
 
     #[test]
     fn there_is_no_transfer_without_another_connected_voter() {
-        for voters in [&[][..], &[voter(2, 9, None)]] {
+        for voters in [&[][..], &[voter(2, 9, false)]] {
             let mut monitor = monitor();
             ticks(&mut monitor, 100 * TIMEOUT, 9, 5);
             assert_eq!(monitor.decide(voters), Decision::Stay);

@@ -12,6 +12,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::voters::{Source, Voter};
+
 /// Election timeouts without a commit after which the leader steps down.
 const BLOCKED_TIMEOUTS: u64 = 3;
 
@@ -35,24 +37,14 @@ pub(crate) struct Indexes {
     pub persisted: u64,
 }
 
-/// From where a voter gets what it lacks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Source {
-    Memory,
-    /// The WAL, or a snapshot that is not on its way yet.
-    Disk,
-    Snapshot,
-}
-
-/// A voter other than the leader.
+/// Why the leader must step down.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Follower {
-    pub id: u64,
-    /// The index up to which its log matches the leader's.
-    pub matched: u64,
-    /// Whether it has sent a message within an election timeout.
-    pub is_connected: bool,
-    pub source: Source,
+pub(crate) enum Fault {
+    LogHangs,
+    /// Appends or snapshots do not reach this peer, and maybe others.
+    Undelivered {
+        peer: u64,
+    },
 }
 
 /// What keeps a follower from storing the entries that wait.
@@ -136,13 +128,13 @@ impl CommitMonitor {
         self.blockage.losses.remove(&peer);
     }
 
-    /// Processes a tick of the leader, and returns whether it must step down.
-    pub(crate) fn tick(&mut self, indexes: Indexes, followers: &[Follower]) -> bool {
+    /// Processes a tick of the leader, which must step down if a fault is returned.
+    pub(crate) fn tick(&mut self, indexes: Indexes, followers: &[Voter]) -> Option<Fault> {
         let before = std::mem::replace(&mut self.indexes, indexes);
         let is_blocked = before.last > before.committed && indexes.committed == before.committed;
         if !is_blocked {
             self.blockage = Blockage { awaited: indexes.last, ..Blockage::default() };
-            return false;
+            return None;
         }
         let now = self.blocked_for();
         let blockage = &mut self.blockage;
@@ -155,31 +147,39 @@ impl CommitMonitor {
                 blockage.losses.remove(&follower.id);
             }
         }
-        self.is_in_the_way(followers)
+        self.blocking_fault(followers)
     }
 
-    fn is_in_the_way(&self, followers: &[Follower]) -> bool {
+    fn blocking_fault(&self, followers: &[Voter]) -> Option<Fault> {
         let count = |obstacle| {
             followers.iter().filter(|follower| self.obstacle(follower) == obstacle).count()
         };
-        // A snapshot can take minutes, and would never arrive if each leader gave up before that.
-        let sends_snapshot = followers.iter().any(|follower| {
-            follower.source == Source::Snapshot && self.obstacle(follower) == Obstacle::Itself
-        });
-        let fault_ticks = if self.does_log_hang() {
-            self.blockage.unwritten_ticks
-        } else if count(Obstacle::Leader) > 0 && !sends_snapshot {
-            self.blockage.ticks
-        } else {
-            return false;
+        let fault = self.fault(followers)?;
+        let fault_ticks = match fault {
+            Fault::LogHangs => self.blockage.unwritten_ticks,
+            Fault::Undelivered { .. } => self.blockage.ticks,
         };
         let quorum = raft::majority(followers.len() + 1);
         let able = count(Obstacle::Nothing) + count(Obstacle::Leader);
         let timeouts = if able >= quorum { BLOCKED_TIMEOUTS } else { BLOCKED_TIMEOUTS_IN_DOUBT };
-        able + count(Obstacle::Unknown) >= quorum && fault_ticks >= timeouts * self.election_ticks
+        let may_be_quorum = able + count(Obstacle::Unknown) >= quorum;
+        (may_be_quorum && fault_ticks >= timeouts * self.election_ticks).then_some(fault)
     }
 
-    fn obstacle(&self, follower: &Follower) -> Obstacle {
+    fn fault(&self, followers: &[Voter]) -> Option<Fault> {
+        if self.does_log_hang() {
+            return Some(Fault::LogHangs);
+        }
+        // A snapshot can take minutes, and would never arrive if each leader gave up before that.
+        let sends_snapshot = followers.iter().any(|follower| {
+            follower.source == Source::Snapshot && self.obstacle(follower) == Obstacle::Itself
+        });
+        let waiting =
+            followers.iter().find(|follower| self.obstacle(follower) == Obstacle::Leader)?;
+        (!sends_snapshot).then_some(Fault::Undelivered { peer: waiting.id })
+    }
+
+    fn obstacle(&self, follower: &Voter) -> Obstacle {
         let waits_for_disk = follower.source != Source::Memory && self.does_log_hang();
         let losses = self.blockage.losses.get(&follower.id);
         let is_link_bad =

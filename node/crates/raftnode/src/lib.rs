@@ -79,6 +79,7 @@ mod reads;
 mod removed_leader;
 mod status;
 mod turn;
+mod voters;
 mod writes;
 
 pub use admit::{Refusal, check_snapshot};

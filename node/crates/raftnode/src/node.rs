@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use marks::mark;
 use platform::Rng;
 use raft::eraftpb;
-use raft::{Progress, ProgressState, RawNode, SnapshotStatus, StateRole};
+use raft::{ProgressState, RawNode, SnapshotStatus, StateRole};
 use raftpb::{ConfState, Entry, MemberId, Message, MessageType, Snapshot, convert};
 
 use crate::ack_dedup::AckDedup;
 use crate::admit::{Refusal, View, admit};
-use crate::apply_monitor::{ApplyMonitor, Decision, Voter};
+use crate::apply_monitor::{ApplyMonitor, Decision};
 use crate::bootstrap::{check_recovered, first_conf_state};
-use crate::commit_monitor::{CommitMonitor, Follower, Indexes, Source};
+use crate::commit_monitor::{CommitMonitor, Fault, Indexes};
 use crate::delivery::Delivery;
 use crate::forwarded::Forwarded;
 use crate::log::Log;
@@ -31,6 +31,7 @@ use crate::turn::{
     ConfChangeChecker, ConfResult, Config, DropReason, Dropped, Effects, Fetched, Inputs, Payload,
     Persist, PersistNumber, Proposal, ReadFailure, Recovered, Refused, SoftState, Stop,
 };
+use crate::voters::{Voter, other_voters};
 use crate::writes::Writes;
 use crate::{Error, INFLIGHT_MESSAGES_MAX, MESSAGE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
 
@@ -752,58 +753,45 @@ impl RaftNode {
         }
         self.raw.tick();
         self.on_raft_change();
-        self.check_commits();
-        self.check_leadership();
+        if self.raw.raft.state == StateRole::Leader {
+            let voters = other_voters(&self.raw.raft, |id| self.is_connected(id));
+            self.check_commits(&voters);
+            self.check_leadership(&voters);
+        }
     }
 
     /// Steps down if this leader keeps the others from committing.
-    fn check_commits(&mut self) {
-        let raft = &self.raw.raft;
-        if raft.state != StateRole::Leader {
-            return;
-        }
-        let follower = |(id, progress): (u64, &Progress)| Follower {
-            id,
-            matched: progress.matched,
-            is_connected: self.is_connected(id),
-            source: match progress.state {
-                ProgressState::Snapshot => Source::Snapshot,
-                _ if progress.next_idx < raft.store().memory_first() => Source::Disk,
-                _ => Source::Memory,
-            },
-        };
-        let followers: Vec<Follower> = self.other_voters().map(follower).collect();
-        let log = &raft.raft_log;
+    fn check_commits(&mut self, voters: &[Voter]) {
+        let log = &self.raw.raft.raft_log;
         let indexes =
             Indexes { last: log.last_index(), committed: log.committed, persisted: log.persisted };
-        if self.commit_monitor.tick(indexes, &followers) {
-            mark!("leader that blocks the commits steps down");
-            tracing::warn!(
+        match self.commit_monitor.tick(indexes, voters) {
+            None => return,
+            Some(Fault::LogHangs) => tracing::warn!(
                 last_index = indexes.last,
                 committed = indexes.committed,
                 persisted = indexes.persisted,
-                "nothing commits, and the log of this leader hangs or its entries are lost on the way: stepping down; check its disk and its links"
-            );
-            self.step_down();
+                "nothing commits, and the log of this leader hangs: stepping down; check its disk"
+            ),
+            Some(Fault::Undelivered { peer }) => tracing::warn!(
+                last_index = indexes.last,
+                committed = indexes.committed,
+                peer = %MemberId(peer),
+                "nothing commits, and entries or a snapshot do not reach a peer: stepping down; check the link to it, and the disk of this member's database"
+            ),
         }
+        mark!("leader that blocks the commits steps down");
+        self.step_down();
     }
 
     /// Transfers the leadership or steps down if this leader cannot apply entries.
-    fn check_leadership(&mut self) {
+    fn check_leadership(&mut self, voters: &[Voter]) {
         let raft = &self.raw.raft;
         if raft.state != StateRole::Leader || raft.lead_transferee.is_some() {
             return;
         }
         let committed = raft.raft_log.committed;
-        let others: Vec<Voter> = self
-            .other_voters()
-            .map(|(id, progress)| Voter {
-                id,
-                matched: progress.matched,
-                last_contact_ticks: self.contacts.get(&id).map(|tick| self.now - tick),
-            })
-            .collect();
-        match self.apply_monitor.decide(&others) {
+        match self.apply_monitor.decide(voters) {
             Decision::Stay => {}
             Decision::Transfer(to) => {
                 mark!("leader that cannot apply transfers its leadership");
@@ -829,12 +817,6 @@ impl RaftNode {
         let term = self.raw.raft.term;
         self.raw.raft.become_follower(term, raft::INVALID_ID);
         self.on_raft_change();
-    }
-
-    fn other_voters(&self) -> impl Iterator<Item = (u64, &Progress)> {
-        let raft = &self.raw.raft;
-        let members = raft.prs().iter().map(|(id, progress)| (*id, progress));
-        members.filter(|(id, _)| *id != raft.id && raft.prs().conf().voters().contains(*id))
     }
 
     /// Whether a peer has sent a message within an election timeout.
