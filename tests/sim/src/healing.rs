@@ -7,6 +7,7 @@ use std::rc::Rc;
 use api::Error;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::request_op::Request as Op;
+use api::etcdserverpb::response_op::Response as OpResponse;
 use bytes::Bytes;
 use simkernel::MachineId;
 
@@ -22,6 +23,9 @@ use crate::{CLIENTS_TO_US, MILLISECOND_US, SECOND_US, members, workloads};
 const TIME_MAX_US: u64 = 2 * BOUND_US;
 
 const PAUSE_US: u64 = SECOND_US / 2;
+
+/// So many of the largest values fit into a response of a member whose memory is short.
+const PAGE_KEYS: i64 = 30;
 
 /// A watcher may stall, find its connection dead, and then have to catch up.
 const WATCHERS_US: u64 = 15 * SECOND_US;
@@ -138,11 +142,22 @@ async fn has_caught_up(channel: &Channel, machine: MachineId) -> Result<(), Stri
 }
 
 /// The properties check the keys.
+async fn read_all(channel: &Channel, machine: MachineId) -> Result<(), Error> {
+    let all = Bytes::from_static(b"\0");
+    let mut range = pb::RangeRequest { limit: PAGE_KEYS, ..workloads::range(all.clone(), all) };
+    while let Response::Kv(_, OpResponse::ResponseRange(page)) =
+        channel.call_as_root(machine, Request::Kv(Op::RequestRange(range.clone()))).await?
+        && page.more
+        && let Some(last) = page.kvs.last()
+    {
+        range.key = [&last.key[..], b"\0"].concat().into();
+    }
+    Ok(())
+}
+
 async fn agrees(channel: &Channel, machine: MachineId) -> Result<(), String> {
     let failed = |error: Error| format!("n{machine}: {error}");
-    let all = Bytes::from_static(b"\0");
-    let read = Request::Kv(Op::RequestRange(workloads::range(all.clone(), all)));
-    channel.call_as_root(machine, read).await.map_err(failed)?;
+    read_all(channel, machine).await.map_err(failed)?;
     let request = pb::MemberListRequest { linearizable: true };
     let listed: pb::MemberListResponse = channel
         .administer(machine, "etcdserverpb.Cluster/MemberList", &request)
