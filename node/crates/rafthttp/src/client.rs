@@ -14,8 +14,9 @@
 //! twice ([`Resend`]).
 
 use std::collections::HashMap;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -54,6 +55,8 @@ pub(crate) struct Client {
     inner: Arc<Inner>,
     /// If set, its threads wait for the connections, and not the runtime.
     workers: Option<Workers>,
+    /// See [`Client::sharing_socket`].
+    shared_socket: Option<Arc<OnceLock<OwnedFd>>>,
 }
 
 struct Inner {
@@ -125,7 +128,13 @@ impl Client {
                 idle: Mutex::new(HashMap::new()),
             }),
             workers: None,
+            shared_socket: None,
         }
+    }
+
+    /// A client that stores a descriptor of its first TCP connection in `socket`, which keeps it open.
+    pub(crate) fn sharing_socket(&self, socket: Arc<OnceLock<OwnedFd>>) -> Client {
+        Client { shared_socket: Some(socket), ..self.clone() }
     }
 
     /// Opens a connection, with TLS if the URL requires it.
@@ -144,6 +153,11 @@ impl Client {
             Ok(Ok(socket)) => socket,
         };
         set_options(&socket, self.inner.user_timeout);
+        if let Some(shared) = &self.shared_socket
+            && let Some(Ok(copy)) = socket.as_tcp().map(|tcp| tcp.as_fd().try_clone_to_owned())
+        {
+            shared.get_or_init(|| copy);
+        }
         let stream = match &self.workers {
             None => DeadlineStream::new(socket, self.inner.write),
             Some(workers) => {

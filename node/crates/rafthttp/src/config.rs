@@ -1,5 +1,6 @@
 //! The configuration of the transport: identity, timeouts, limits.
 
+use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use raftpb::MemberId;
@@ -42,6 +43,8 @@ pub struct Config {
     pub process: u64,
     /// For peers with https URLs.
     pub tls: tls::Connector,
+    /// Asks the kernel for the retransmission timeouts of a connection since its last acknowledgement.
+    pub retransmissions: fn(BorrowedFd<'_>) -> Option<u8>,
     pub timeouts: Timeouts,
     pub limits: Limits,
 }
@@ -57,6 +60,7 @@ impl Config {
             peer_urls,
             process: 0,
             tls: tls::Connector::default(),
+            retransmissions: |_| None,
             timeouts: Timeouts::default(),
             limits: Limits::default(),
         }

@@ -1,11 +1,12 @@
 //! Sends snapshots: one POST whose body is the raft message followed by the database.
 //!
 //! Only the status 204 counts as delivered. Each snapshot ends in exactly one report to raft, because
-//! raft sends the peer no other message until then.
+//! raft sends the peer no other message until then. Only the end of its term ends it without one.
 
 use std::io;
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use marks::mark;
 use metrics::size_text;
 use parking_lot::Mutex;
 use raftpb::{MemberId, Message};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::caller::Caller;
@@ -33,8 +35,9 @@ const PATH: &str = "/raft/snapshot";
 /// The response is empty or one line.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// A database of this size may be wholly in the buffers of the connection, and is saved in a moment.
-const SMALL_BYTES_MAX: u64 = 8 << 20;
+/// So many retransmissions in a row take at least three seconds. A link that is only slow, and a
+/// receiver that waits for its disk, cause none.
+const STUCK_RETRANSMISSIONS: u8 = 4;
 
 /// Sends one snapshot and reports the result.
 pub(crate) async fn send(
@@ -43,6 +46,7 @@ pub(crate) async fn send(
     message: Message,
     source: Box<dyn SnapshotSource>,
     report: Report,
+    mut term: watch::Receiver<u64>,
 ) {
     let started = Instant::now();
     let index = snapshot_index(&message);
@@ -59,7 +63,17 @@ pub(crate) async fn send(
     put_sized(&message, &mut head);
     let on_stuck = || caller.raft.report_snapshot_stuck(peer.id);
     let posting = post(&caller, &url, PATH, head.freeze(), source, on_stuck);
-    let posted = logging_slow_transfer(total_bytes, posting).await;
+    let posted = tokio::select! {
+        posted = logging_slow_transfer(total_bytes, posting) => posted,
+        Ok(_) = term.wait_for(|term| *term > message.term) => {
+            mark!("snapshot is cancelled by a new term");
+            tracing::info!(
+                remote_peer_id = %peer.id, snapshot_index = index,
+                "stopped sending a database snapshot, because its term has ended"
+            );
+            return report.cancel();
+        }
+    };
     in_flight.end(posted.is_ok());
     match posted {
         Ok(()) => {
@@ -92,13 +106,13 @@ pub(crate) async fn send(
     }
 }
 
-/// The report to raft, sent when this is dropped; a failure unless [`Report::delivered`] was
-/// called.
+/// The report to raft, sent when this is dropped; a failure unless [`Report::delivered`] or
+/// [`Report::cancel`] was called.
 pub(crate) struct Report {
     raft: Arc<dyn Raft>,
     to: MemberId,
     index: u64,
-    delivered: Result<(), String>,
+    delivered: Option<Result<(), String>>,
 }
 
 impl Report {
@@ -107,23 +121,29 @@ impl Report {
             raft,
             to: MemberId(message.to),
             index: snapshot_index(message),
-            delivered: Err("the transfer was interrupted".to_owned()),
+            delivered: Some(Err("the transfer was interrupted".to_owned())),
         }
     }
 
     fn delivered(mut self) {
-        self.delivered = Ok(());
+        self.delivered = Some(Ok(()));
     }
 
     fn failed(mut self, reason: String) {
-        self.delivered = Err(reason);
+        self.delivered = Some(Err(reason));
+    }
+
+    /// Raft would take a report for that of the next snapshot, which can have the same index.
+    fn cancel(mut self) {
+        self.delivered = None;
     }
 }
 
 impl Drop for Report {
     fn drop(&mut self) {
-        let delivered = std::mem::replace(&mut self.delivered, Ok(()));
-        self.raft.report_snapshot(self.to, self.index, delivered);
+        if let Some(delivered) = self.delivered.take() {
+            self.raft.report_snapshot(self.to, self.index, delivered);
+        }
     }
 }
 
@@ -152,7 +172,8 @@ impl Drop for InFlight {
 }
 
 /// Posts `head` and then a database, and expects 204. Calls `on_stuck` repeatedly while the transfer
-/// has not moved for a third of the time after which it is aborted.
+/// has not moved for a third of the time after which it is aborted, because the source hangs or the
+/// packets are lost.
 pub(crate) async fn post(
     caller: &Caller,
     url: &PeerUrl,
@@ -161,21 +182,32 @@ pub(crate) async fn post(
     source: Box<dyn SnapshotSource>,
     on_stuck: impl Fn(),
 ) -> Result<(), Error> {
-    let is_small = source.total_bytes() <= SMALL_BYTES_MAX;
-    let progress = Arc::new(Mutex::new(Progress { at: Instant::now(), sent: false, failed: None }));
+    let progress = Progress { at: Instant::now(), is_reading: false, sent: false, failed: None };
+    let progress = Arc::new(Mutex::new(progress));
     let body = SnapshotBody {
         head: Some(head),
         reading: Reading::Idle(source),
         progress: progress.clone(),
     };
     let request = caller.post_request(url, path, "application/octet-stream", body);
+    let socket = Arc::new(OnceLock::new());
+    let client = caller.client.sharing_socket(socket.clone());
     let exchange = async {
-        let answer = caller.client.send_once(url, request).await?;
+        let answer = client.send_once(url, request).await?;
         let (head, body) = answer.into_parts();
         let text = read_whole(body, ANSWER_BYTES_MAX, url, path).await?;
         check_post(&caller.config, url.with(path), head.status, &head.headers, &text)
     };
-    let stall = stalled(&progress, &caller.config.timeouts, is_small, on_stuck);
+    // hyper also requests nothing while megabytes drain from the buffers.
+    let on_standstill = || {
+        let resent =
+            socket.get().and_then(|socket| (caller.config.retransmissions)(socket.as_fd()));
+        if resent >= Some(STUCK_RETRANSMISSIONS) || progress.lock().is_reading {
+            mark!("snapshot is stuck on the disk or the link of its sender");
+            on_stuck();
+        }
+    };
+    let stall = stalled(&progress, &caller.config.timeouts, on_standstill);
     let outcome = tokio::select! {
         outcome = exchange => outcome,
         waited = stall => Err(Error::Timeout { url: url.with(path), waited }),
@@ -190,6 +222,8 @@ pub(crate) async fn post(
 struct Progress {
     /// When hyper last requested bytes.
     at: Instant,
+    /// The source has not returned these bytes yet.
+    is_reading: bool,
     /// All bytes were written; the receiver now syncs its file.
     sent: bool,
     failed: Option<String>,
@@ -199,13 +233,12 @@ struct Progress {
 async fn stalled(
     progress: &Mutex<Progress>,
     timeouts: &Timeouts,
-    is_small: bool,
-    on_stuck: impl Fn(),
+    on_standstill: impl Fn(),
 ) -> Duration {
     let stuck_after = timeouts.snapshot_stall / 3;
     let began = Instant::now();
     loop {
-        let (deadline, limit, is_stuck) = {
+        let (deadline, limit, stands_still) = {
             let progress = progress.lock();
             let limit = if progress.sent {
                 // The receiver reads the database twice, perhaps from a disk that is slower than the
@@ -215,11 +248,10 @@ async fn stalled(
             } else {
                 timeouts.snapshot_stall
             };
-            let is_stuck = (is_small || !progress.sent) && progress.at.elapsed() >= stuck_after;
-            (progress.at + limit, limit, is_stuck)
+            (progress.at + limit, limit, progress.at.elapsed() >= stuck_after)
         };
-        if is_stuck {
-            on_stuck();
+        if stands_still {
+            on_standstill();
         }
         if Instant::now() >= deadline {
             return limit;
@@ -252,6 +284,7 @@ impl Body for SnapshotBody {
     ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
         let body = &mut *self;
         body.progress.lock().at = Instant::now();
+        body.progress.lock().is_reading = false;
         if let Some(head) = body.head.take() {
             return data_frame(head);
         }
@@ -267,6 +300,7 @@ impl Body for SnapshotBody {
                 Reading::Busy(mut read) => match read.as_mut().poll(cx) {
                     Poll::Pending => {
                         body.reading = Reading::Busy(read);
+                        body.progress.lock().is_reading = true;
                         return Poll::Pending;
                     }
                     Poll::Ready((source, Ok(Some(bytes)))) => {

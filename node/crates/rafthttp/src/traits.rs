@@ -43,11 +43,13 @@ pub trait Raft: Send + Sync + 'static {
     /// some. If only large packets are lost, nothing else shows that they do not arrive.
     fn report_stream_ended(&self, member: MemberId);
 
-    /// The snapshot for this peer has not moved for long, but is not given up yet.
+    /// The snapshot for this peer has not moved for long, because its source hangs or its packets are
+    /// lost. It is not given up yet.
     fn report_snapshot_stuck(&self, member: MemberId);
 
     /// The result of [`crate::Handle::send_snapshot`] for the snapshot of this index. Called
-    /// exactly once for each transfer; the error contains the reason of a failure.
+    /// exactly once for each transfer that [`crate::Handle::set_term`] does not end; the error contains
+    /// the reason of a failure.
     fn report_snapshot(&self, member: MemberId, index: u64, delivered: Result<(), String>);
 
     /// A peer answered that this member was removed from the cluster (410 or 403); `reason` is the

@@ -47,6 +47,8 @@ struct Parts {
     /// Notified after messages were queued for a pipeline: the pump posts them.
     queued: Notify,
     stop: watch::Sender<bool>,
+    /// See [`Handle::set_term`].
+    term: watch::Sender<u64>,
     runtime: runtime::Handle,
     /// They read the streams.
     workers: Workers,
@@ -101,6 +103,7 @@ impl Transport {
             peer_port,
             queued: Notify::new(),
             stop: watch::channel(false).0,
+            term: watch::Sender::new(0),
             runtime,
             workers,
         });
@@ -189,12 +192,19 @@ impl Handle {
                     message,
                     source,
                     report,
+                    self.parts.term.subscribe(),
                 );
                 let task = self.parts.runtime.spawn(sending);
                 peer.own(task.abort_handle());
             }
             _ => tracing::warn!(remote_peer_id = %to, "no such peer to send a snapshot to"),
         }
+    }
+
+    /// Ends the snapshots of earlier terms, without a report. Their receivers would discard them, and
+    /// need the link for those of the new leader.
+    pub fn set_term(&self, term: u64) {
+        self.parts.term.send_replace(term);
     }
 
     /// Sends a database to the [`crate::RepairPort`] of a member, with the token of its request. Raft

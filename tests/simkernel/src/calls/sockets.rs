@@ -13,6 +13,10 @@ use crate::{MILLISECOND, SECOND};
 /// The size of a `sockaddr_in`.
 const ADDRESS_BYTES: u32 = 16;
 
+/// Offsets in a `tcp_info`. Its other fields are zero.
+const RETRANSMITS: usize = 2;
+const BYTES_ACKED: usize = 120;
+
 impl Kernel {
     pub(super) fn create_socket(&mut self, call: &Call) -> Outcome {
         let [family, kind, ..] = call.arguments.map(|argument| argument as i32);
@@ -137,10 +141,16 @@ impl Kernel {
     }
 
     pub(super) fn option(&mut self, call: &Call) -> Outcome {
-        let [_, level, name, value, ..] = call.arguments;
-        // The simulated network has no such counters.
+        let [_, level, name, value, len, ..] = call.arguments;
         if (level as i32, name as i32) == (libc::SOL_TCP, libc::TCP_INFO) {
-            return Err(Stop::Fails(libc::ENOPROTOOPT));
+            let socket = self.stream(call)?;
+            let counters = self.network.counters(socket);
+            let mut info = vec![0; BYTES_ACKED];
+            info[RETRANSMITS] = counters.retransmits;
+            info.extend(counters.acknowledged_bytes.to_ne_bytes());
+            info.resize(call.memory.u32(len) as usize, 0);
+            call.memory.write(value, &info);
+            return Ok(0);
         }
         if (level as i32, name as i32) != (libc::SOL_SOCKET, libc::SO_ERROR) {
             return Err(Stop::Unsupported);

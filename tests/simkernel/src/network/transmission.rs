@@ -26,9 +26,22 @@ pub(super) struct Retries {
     next_at: Option<u64>,
     failing_since: Option<u64>,
     unacknowledged: u32,
+    counters: Counters,
+}
+
+/// The part of `TCP_INFO` that shows whether a connection moves.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Counters {
+    pub acknowledged_bytes: u64,
+    /// Failed attempts since a packet has last arrived.
+    pub retransmits: u8,
 }
 
 impl Network {
+    pub(crate) fn counters(&self, id: SocketId) -> Counters {
+        self.sockets[id].retries.counters
+    }
+
     /// Delivers the packets of a socket that are due.
     pub(crate) fn transmit(&mut self, id: SocketId, now: u64) {
         if self.sockets[id].retries.next_at.take_if(|at| *at == now).is_none() {
@@ -43,6 +56,7 @@ impl Network {
             }
             let socket = &mut self.sockets[id];
             socket.retries.failing_since = None;
+            socket.retries.counters.retransmits = 0;
             let (_, packet) = socket.outgoing.pop_front().expect("it has just passed");
             let is_data = matches!(packet, Packet::Data(_));
             self.deliver(id ^ 1, packet, now);
@@ -113,6 +127,7 @@ impl Network {
             _ => (PAUSE_NS, TIMEOUT_NS),
         };
         let retries = &mut socket.retries;
+        retries.counters.retransmits = retries.counters.retransmits.saturating_add(1);
         let since = *retries.failing_since.get_or_insert(now);
         let own_ns = retries.user_timeout_ns;
         let deadline = since + if own_ns == 0 { timeout_ns } else { own_ns };
@@ -126,7 +141,9 @@ impl Network {
     /// A packet arrives at a socket.
     fn deliver(&mut self, id: SocketId, packet: Packet, now: u64) {
         if let Packet::Data(bytes) = &packet {
-            self.sockets[id ^ 1].outgoing_bytes -= bytes.len();
+            let sender = &mut self.sockets[id ^ 1];
+            sender.outgoing_bytes -= bytes.len();
+            sender.retries.counters.acknowledged_bytes += bytes.len() as u64;
         }
         let socket = &mut self.sockets[id];
         socket.keepalive.heard_at = now;

@@ -1,7 +1,7 @@
 //! Snapshots between members.
 
 use std::io::{Read as _, Write as _};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use prost::Message as _;
 use raftpb::{MemberId, Message, MessageType as Type, Snapshot, SnapshotMetadata};
@@ -123,9 +123,10 @@ fn a_stalled_transfer_is_aborted() {
 }
 
 #[test]
-fn a_small_snapshot_without_a_response_is_reported_as_stuck_and_can_still_arrive() {
+fn a_snapshot_whose_packets_are_lost_is_reported_as_stuck_and_can_still_arrive() {
     let a = Member::start_with(1, |config| {
         config.timeouts.snapshot_stall = std::time::Duration::from_millis(1500);
+        config.retransmissions = |_| Some(5);
     });
     let b = Member::start(2);
     a.add_peer(&b);
@@ -134,6 +135,40 @@ fn a_small_snapshot_without_a_response_is_reported_as_stuck_and_can_still_arrive
     send(&a, b.id, 1 << 10, End::Whole);
     eventually("it is stuck", || a.record.snapshots_stuck.load(Ordering::Relaxed) > 0);
     b.record.hold_saving.store(false, Ordering::Relaxed);
+    assert_eq!(report(&a), [(b.id, true)]);
+}
+
+#[test]
+fn a_snapshot_that_waits_for_its_receiver_is_not_stuck() {
+    static CHECKS: AtomicUsize = AtomicUsize::new(0);
+    let a = Member::start_with(1, |config| {
+        config.timeouts.snapshot_stall = std::time::Duration::from_millis(1500);
+        config.retransmissions = |_| {
+            CHECKS.fetch_add(1, Ordering::Relaxed);
+            Some(1)
+        };
+    });
+    let b = Member::start(2);
+    a.add_peer(&b);
+    b.add_peer(&a);
+    b.record.hold_saving.store(true, Ordering::Relaxed);
+    send(&a, b.id, 1 << 10, End::Whole);
+    eventually("it stands still", || CHECKS.load(Ordering::Relaxed) > 1);
+    b.record.hold_saving.store(false, Ordering::Relaxed);
+    assert_eq!(report(&a), [(b.id, true)]);
+    assert_eq!(a.record.snapshots_stuck.load(Ordering::Relaxed), 0);
+}
+
+#[test]
+fn a_transfer_ends_with_its_term_and_is_not_reported() {
+    let (a, b) = pair();
+    a.transport.set_term(1);
+    send(&a, b.id, 1 << 20, End::Hangs);
+    eventually("b receives the database", || b.record.events.lock().contains(&"receiving"));
+    a.transport.set_term(2);
+    eventually("b has discarded the database", || b.record.events.lock().contains(&"discarded"));
+    let next = Message { term: 2, ..snapshot_message(a.id, b.id, 77) };
+    a.transport.send_snapshot(next, Box::new(Pattern { at: 0, total: 10, end: End::Whole }));
     assert_eq!(report(&a), [(b.id, true)]);
 }
 

@@ -55,6 +55,8 @@ pub(crate) trait Outbound: Send {
     fn send(&mut self, messages: Vec<Message>);
     /// Sends a MsgSnap, followed by the database.
     fn send_snapshot(&mut self, message: Message);
+    /// Ends the transfers of snapshots that began in an earlier term.
+    fn set_term(&mut self, term: u64);
 }
 
 /// Work that takes too long for the raft loop. The results return through its inbox.
@@ -255,6 +257,7 @@ impl RaftLoop {
         }
         if let Some(soft) = effects.soft_state {
             self.progress.set_soft_state(soft);
+            self.outbound.set_term(soft.term);
             self.pinned.set_leader(soft.role == Role::Leader);
             if soft.leader.is_some() && !held.proposals.is_empty() {
                 mark!("held proposals are released to a new leader");

@@ -121,6 +121,7 @@ struct NoPeers;
 
 impl Outbound for NoPeers {
     fn send(&mut self, _: Vec<Message>) {}
+    fn set_term(&mut self, _: u64) {}
     fn send_snapshot(&mut self, _: Message) {}
 }
 
@@ -590,6 +591,7 @@ impl Outbound for Sent {
             let _ = self.0.send(message);
         }
     }
+    fn set_term(&mut self, _: u64) {}
     fn send_snapshot(&mut self, message: Message) {
         let _ = self.0.send(message);
     }

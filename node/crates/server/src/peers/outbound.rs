@@ -67,6 +67,10 @@ impl Outbound for RaftOutbound {
         let source = DatabaseSource::new(snapshot, self.runtime.clone());
         self.handle.send_snapshot(message, Box::new(source));
     }
+
+    fn set_term(&mut self, term: u64) {
+        self.handle.set_term(term);
+    }
 }
 
 /// Detects heartbeats that this leader sent late because it was slow itself (etcd
