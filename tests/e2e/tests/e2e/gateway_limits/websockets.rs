@@ -173,6 +173,8 @@ fn websockets_that_never_read_hold_limited_memory_and_end_with_the_member() {
 #[test]
 fn a_large_event_reaches_all_websockets_and_http_clients() {
     const CLIENTS: usize = 50;
+    // The last client waits for the lines of all others, which take a debug build over ten seconds of CPU.
+    let timeout = Some(6 * TIMEOUT);
     let Some((_cluster, endpoint)) = small_member(&[]) else {
         return;
     };
@@ -180,12 +182,14 @@ fn a_large_event_reaches_all_websockets_and_http_clients() {
     std::thread::scope(|scope| {
         for _ in 0..CLIENTS {
             let mut socket = watching(&endpoint, "k");
+            socket.get_ref().set_read_timeout(timeout).unwrap();
             scope.spawn(move || {
                 let text = socket.read().unwrap().into_text().unwrap();
                 assert!(text.len() > MIB, "{text}");
             });
             let socket = begin(&endpoint, "/v3/watch", watch.len(), &watch);
             assert_eq!(read_head(&socket).0, 200);
+            socket.set_read_timeout(timeout).unwrap();
             scope.spawn(move || {
                 let mut lines = BufReader::new(socket).lines();
                 assert!(lines.any(|line| line.unwrap().len() > MIB));
