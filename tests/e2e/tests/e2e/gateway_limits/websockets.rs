@@ -195,7 +195,11 @@ fn a_large_event_reaches_all_websockets_and_http_clients() {
                 assert!(lines.any(|line| line.unwrap().len() > MIB));
             });
         }
-        put(&endpoint, "k", vec![0; MIB]);
+        // Its response waits for some of the lines too.
+        let put = json!({"key": base64("k"), "value": base64(vec![0; MIB])}).to_string();
+        let socket = begin(&endpoint, "/v3/kv/put", put.len(), &put);
+        socket.set_read_timeout(timeout).unwrap();
+        assert_eq!(read_head(&socket).0, 200);
     });
 }
 
