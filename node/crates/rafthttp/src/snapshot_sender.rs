@@ -111,6 +111,7 @@ pub(crate) async fn send(
 pub(crate) struct Report {
     raft: Arc<dyn Raft>,
     to: MemberId,
+    term: u64,
     index: u64,
     delivered: Option<Result<(), String>>,
 }
@@ -120,6 +121,7 @@ impl Report {
         Report {
             raft,
             to: MemberId(message.to),
+            term: message.term,
             index: snapshot_index(message),
             delivered: Some(Err("the transfer was interrupted".to_owned())),
         }
@@ -133,7 +135,7 @@ impl Report {
         self.delivered = Some(Err(reason));
     }
 
-    /// Raft would take a report for that of the next snapshot, which can have the same index.
+    /// Raft no longer waits for this transfer, and a failure would be blamed on the peer.
     fn cancel(mut self) {
         self.delivered = None;
     }
@@ -142,7 +144,7 @@ impl Report {
 impl Drop for Report {
     fn drop(&mut self) {
         if let Some(delivered) = self.delivered.take() {
-            self.raft.report_snapshot(self.to, self.index, delivered);
+            self.raft.report_snapshot(self.to, self.term, self.index, delivered);
         }
     }
 }
@@ -283,8 +285,10 @@ impl Body for SnapshotBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
         let body = &mut *self;
-        body.progress.lock().at = Instant::now();
-        body.progress.lock().is_reading = false;
+        let mut progress = body.progress.lock();
+        progress.at = Instant::now();
+        progress.is_reading = false;
+        drop(progress);
         if let Some(head) = body.head.take() {
             return data_frame(head);
         }

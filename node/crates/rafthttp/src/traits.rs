@@ -47,10 +47,16 @@ pub trait Raft: Send + Sync + 'static {
     /// lost. It is not given up yet.
     fn report_snapshot_stuck(&self, member: MemberId);
 
-    /// The result of [`crate::Handle::send_snapshot`] for the snapshot of this index. Called
-    /// exactly once for each transfer that [`crate::Handle::set_term`] does not end; the error contains
-    /// the reason of a failure.
-    fn report_snapshot(&self, member: MemberId, index: u64, delivered: Result<(), String>);
+    /// The result of [`crate::Handle::send_snapshot`] for the message of this term and the snapshot of
+    /// this index. Called exactly once for each transfer that [`crate::Handle::set_term`] does not end;
+    /// the error contains the reason of a failure.
+    fn report_snapshot(
+        &self,
+        member: MemberId,
+        term: u64,
+        index: u64,
+        delivered: Result<(), String>,
+    );
 
     /// A peer answered that this member was removed from the cluster (410 or 403); `reason` is the
     /// text of the response. The member must stop. May be called repeatedly.

@@ -179,8 +179,8 @@ impl Handle {
         }
     }
 
-    /// Sends a snapshot message followed by its database. Exactly one [`Raft::report_snapshot`]
-    /// follows; if the receiver is unknown or stopped, this function calls it.
+    /// Sends a snapshot message followed by its database. [`Raft::report_snapshot`] follows, unless
+    /// its term ends first; if the receiver is unknown or stopped, this function calls it.
     pub fn send_snapshot(&self, message: Message, source: Box<dyn SnapshotSource>) {
         let to = MemberId(message.to);
         let report = Report::new(self.parts.raft.clone(), &message);

@@ -69,6 +69,8 @@ pub(crate) struct ApplyMonitor {
     idle_ticks: u64,
     /// Ticks by which the current campaign has been delayed.
     delayed_ticks: u64,
+    /// See [`ApplyMonitor::yield_election`].
+    yields_election: bool,
     /// Voters to which a transfer was tried in this attempt.
     tried: BTreeSet<u64>,
     /// Failed attempts with all voters.
@@ -89,6 +91,7 @@ impl ApplyMonitor {
             applied,
             idle_ticks: 0,
             delayed_ticks: 0,
+            yields_election: false,
             tried: BTreeSet::new(),
             attempts: 0,
             retry_ticks: 0,
@@ -107,6 +110,17 @@ impl ApplyMonitor {
     /// Leaves the leadership to the others for a while.
     pub(crate) fn stand_back(&mut self) {
         self.recovery_ticks = RECOVERY_TIMEOUTS * self.election_ticks;
+    }
+
+    /// Lets the others campaign first, until there is a leader. Unlike [`ApplyMonitor::stand_back`],
+    /// this does not reject a transfer, which is how a rolling restart continues.
+    pub(crate) fn yield_election(&mut self) {
+        self.yields_election = true;
+    }
+
+    /// Must be called when this member learns of a leader, or becomes it.
+    pub(crate) fn leader_known(&mut self) {
+        self.yields_election = false;
     }
 
     /// Processes a tick, with the current commit index and applied index.
@@ -145,7 +159,8 @@ impl ApplyMonitor {
     /// called in each tick; `is_due` is true if raft would campaign in it.
     pub(crate) fn delays_campaign(&mut self, is_due: bool) -> bool {
         let delay = CAMPAIGN_DELAY_TIMEOUTS * self.election_ticks;
-        let delays = is_due && !self.can_lead() && self.delayed_ticks < delay;
+        let yields = self.yields_election || !self.can_lead();
+        let delays = is_due && yields && self.delayed_ticks < delay;
         self.delayed_ticks = if delays { self.delayed_ticks + 1 } else { 0 };
         delays
     }

@@ -12,6 +12,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raft::Raft;
+
+use crate::log::Log;
 use crate::voters::{Source, Voter};
 
 /// Election timeouts without a commit after which the leader steps down.
@@ -28,6 +31,16 @@ const LOSSES_SPAN_MIN: Duration = Duration::from_secs(2);
 /// A loss is forgotten after this time. A bad link has lost more by then: a stream that is stuck ends
 /// after five seconds, and a failed snapshot is repeated after at most ten.
 const LOSS_MEMORY: Duration = Duration::from_secs(20);
+
+/// Whether a member that starts may have blocked the commits before: it led its last term, and left
+/// entries uncommitted. It has the longest log, and if it were elected again, it would have to notice
+/// its fault from the beginning.
+pub(crate) fn may_have_blocked(raft: &Raft<Log>) -> bool {
+    let log = &raft.raft_log;
+    let has_led = raft.vote == raft.id && log.last_term() == raft.term;
+    let others_are_quorum = raft.prs().conf().voters().ids().len() >= 3;
+    has_led && log.last_index() > log.committed && others_are_quorum
+}
 
 /// The indexes of the leader's log.
 #[derive(Debug, Clone, Copy, Default)]

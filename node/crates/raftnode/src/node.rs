@@ -16,7 +16,7 @@ use crate::ack_dedup::AckDedup;
 use crate::admit::{Refusal, View, admit};
 use crate::apply_monitor::{ApplyMonitor, Decision};
 use crate::bootstrap::{check_recovered, first_conf_state};
-use crate::commit_monitor::{CommitMonitor, Fault, Indexes};
+use crate::commit_monitor::{CommitMonitor, Fault, Indexes, may_have_blocked};
 use crate::delivery::Delivery;
 use crate::forwarded::Forwarded;
 use crate::log::Log;
@@ -159,6 +159,10 @@ impl RaftNode {
         if was_removed {
             node.removed = Some((applied, RemovedLeader::new(&node.raw.raft)));
             node.stop_reported = true; // the caller has passed it
+        }
+        if may_have_blocked(&node.raw.raft) {
+            mark!("restarted leader lets the others campaign first");
+            node.apply_monitor.yield_election();
         }
         node.on_raft_change();
         Ok(node)
@@ -448,8 +452,9 @@ impl RaftNode {
         for sent in &inputs.snapshots_sent {
             let peer = sent.peer.0;
             let progress = self.raw.raft.prs().get(peer);
-            if progress.is_none_or(|progress| progress.pending_snapshot != sent.index) {
-                continue; // a transfer of an earlier term
+            let pending = progress.map(|progress| progress.pending_snapshot);
+            if sent.term != self.raw.raft.term || pending != Some(sent.index) {
+                continue; // an earlier transfer
             }
             if sent.ok {
                 self.raw.report_snapshot(peer, SnapshotStatus::Finish);
@@ -854,6 +859,9 @@ impl RaftNode {
         self.last_state = state;
         let timeout = self.election_ticks + self.rng.below(self.election_ticks);
         raft.set_randomized_election_timeout(timeout as usize);
+        if raft.leader_id != raft::INVALID_ID {
+            self.apply_monitor.leader_known();
+        }
         if raft.state != StateRole::Leader {
             raft.mut_store().drop_pending();
             self.reads.drop_forwarded();

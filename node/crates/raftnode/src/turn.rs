@@ -269,6 +269,8 @@ pub struct SnapshotReady {
 #[derive(Debug, Clone, Copy)]
 pub struct SnapshotSent {
     pub peer: MemberId,
+    /// The term of the message. A later term can send a snapshot of the same index.
+    pub term: u64,
     /// The index of the snapshot. A result for another snapshot than the last one that was sent is
     /// ignored.
     pub index: u64,

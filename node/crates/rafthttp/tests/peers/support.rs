@@ -105,7 +105,13 @@ impl Raft for Record {
         self.snapshots_stuck.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn report_snapshot(&self, member: MemberId, _index: u64, delivered: Result<(), String>) {
+    fn report_snapshot(
+        &self,
+        member: MemberId,
+        _term: u64,
+        _index: u64,
+        delivered: Result<(), String>,
+    ) {
         let delivered = delivered.is_ok();
         self.snapshot_reports.lock().push((member, delivered));
     }

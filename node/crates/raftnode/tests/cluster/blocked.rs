@@ -104,6 +104,58 @@ fn a_leader_whose_appends_are_lost_makes_way_although_its_log_is_the_longest() {
     }
 }
 
+/// Restarts the leader with an entry that it alone has.
+fn restart_with_tail(cluster: &mut Cluster) {
+    cluster.lost_appends.extend([(1, 2), (1, 3)]);
+    cluster.put(1, "tail=1");
+    cluster.crash(1);
+    cluster.restart(1);
+    cluster.lost_appends.clear();
+}
+
+#[test]
+fn a_restarted_leader_with_uncommitted_entries_lets_the_others_campaign_first() {
+    for seed in 0..20 {
+        let mut cluster = cluster(&[1, 2, 3], seed);
+        restart_with_tail(&mut cluster);
+        run(&mut cluster, 4);
+        let leader = cluster.leader().filter(|leader| *leader != 1);
+        let leader = leader.unwrap_or_else(|| panic!("no other leader: {:#?}", cluster.trace));
+        cluster.node(leader).inputs.transfer_to = Some(MemberId(1));
+        cluster.settle();
+        assert_eq!(cluster.leader(), Some(1), "it accepts a transfer at once");
+    }
+}
+
+#[test]
+fn a_restarted_leader_is_elected_if_its_log_is_needed() {
+    for seed in 0..20 {
+        let mut three = cluster(&[1, 2, 3], seed);
+        three.crash(3);
+        restart_with_tail(&mut three);
+        run(&mut three, 5);
+        assert_eq!(three.leader(), Some(1));
+
+        let mut two = cluster(&[1, 2], seed);
+        restart_with_tail(&mut two);
+        run(&mut two, 2);
+        assert_eq!(two.leader(), Some(1), "the other voter is no quorum, so there is no delay");
+    }
+}
+
+#[test]
+fn a_restarted_leader_yields_only_until_there_is_another() {
+    let mut cluster = cluster(&[1, 2, 3], 1);
+    restart_with_tail(&mut cluster);
+    cluster.tick(3, ELECTION_TICKS);
+    cluster.elect(2);
+    cluster.lost_appends.insert((2, 3));
+    cluster.put(2, "needed=1");
+    cluster.crash(2);
+    cluster.tick_all(2 * ELECTION_TICKS);
+    assert_eq!(cluster.leader(), Some(1));
+}
+
 #[test]
 fn a_leader_stays_if_the_others_are_no_quorum_without_it() {
     let three = &[1, 2, 3][..];

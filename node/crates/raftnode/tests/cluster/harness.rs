@@ -425,6 +425,7 @@ impl Cluster {
             if message.msg_type == i32::from(MessageType::MsgSnap) {
                 node.inputs.snapshots_sent.push(SnapshotSent {
                     peer: MemberId(message.to),
+                    term: message.term,
                     index: message.snapshot.as_ref().map_or(0, Snapshot::index),
                     ok: true,
                 });

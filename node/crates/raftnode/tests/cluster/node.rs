@@ -255,6 +255,21 @@ fn promise_11_a_snapshot_is_temporarily_unavailable_until_it_is_created() {
 }
 
 #[test]
+fn an_unfit_leader_transfers_nothing_to_a_voter_that_was_silent_for_an_election_timeout() {
+    // n2 is tried first while it counts as connected, and then n1 stays.
+    for (silent_ticks, leader) in [(ELECTION_TICKS, 1), (ELECTION_TICKS + 1, 3)] {
+        let mut cluster = Cluster::new(&[1, 2, 3], 1);
+        cluster.elect(1);
+        cluster.tick(1, 1);
+        cluster.crash(2);
+        cluster.tick(1, silent_ticks - 1);
+        cluster.node(1).inputs.is_fit_to_lead = Some(false);
+        cluster.tick(1, 1);
+        assert_eq!(cluster.leader(), Some(leader), "after {silent_ticks} ticks");
+    }
+}
+
+#[test]
 fn the_result_of_an_older_snapshot_does_not_affect_a_newer_one() {
     let mut cluster = one_needs_a_snapshot();
     let snapshot = Some(cluster.node(1).machine.to_snapshot());
@@ -264,8 +279,10 @@ fn the_result_of_an_older_snapshot_does_not_affect_a_newer_one() {
     // The harness reports the result immediately; this removes the report.
     let newer = cluster.node(1).inputs.snapshots_sent.pop().expect("the snapshot was sent");
     for ok in [false, true] {
-        let older = SnapshotSent { index: newer.index - 1, ok, ..newer };
-        cluster.node(1).inputs.snapshots_sent.push(older);
+        cluster.node(1).inputs.snapshots_sent.extend([
+            SnapshotSent { index: newer.index - 1, ok, ..newer },
+            SnapshotSent { term: newer.term - 1, ok, ..newer },
+        ]);
         cluster.turn(1);
         let status = cluster.node(1).raft.status();
         let peer = status.members.iter().find(|m| m.id == MemberId(3)).unwrap();

@@ -115,10 +115,16 @@ impl Raft for Inbound {
         self.peer_diagnostics.removal(member)
     }
 
-    fn report_snapshot(&self, member: MemberId, index: u64, delivered: Result<(), String>) {
+    fn report_snapshot(
+        &self,
+        member: MemberId,
+        term: u64,
+        index: u64,
+        delivered: Result<(), String>,
+    ) {
         let arrived = delivered.is_ok();
         self.peer_diagnostics.snapshot(member, delivered);
-        let sent = raftnode::SnapshotSent { peer: member, index, ok: arrived };
+        let sent = raftnode::SnapshotSent { peer: member, term, index, ok: arrived };
         let mut failures = self.snapshot_failures.lock();
         if arrived {
             failures.remove(&member);

@@ -59,6 +59,7 @@ impl Outbound for RaftOutbound {
         let Some(snapshot) = self.pinned.take(peer) else {
             self.inbox.snapshot_sent(raftnode::SnapshotSent {
                 peer,
+                term: message.term,
                 index: message.snapshot.as_ref().map_or(0, raftpb::Snapshot::index),
                 ok: false,
             });
