@@ -27,7 +27,7 @@ const KEY: Bytes = Bytes::from_static(b"absent");
 
 pub(crate) async fn run(world: Rc<World>) {
     let channel = Channel::new(&world);
-    let mut excused_until_us = None;
+    let mut no_majority_us = None;
     while !world.is_stopping.get() {
         world.sleep(PAUSE_US).await;
         let now_us = world.now_us();
@@ -38,25 +38,22 @@ pub(crate) async fn run(world: Rc<World>) {
             let _ = probe(&channel, voter.machine).await;
         });
         join_all(probes).await;
-        excused_until_us = excused_until_us.max(last_excuse_us(&world));
-        if excused_until_us.is_none_or(|us| us + BOUND_US <= world.now_us()) {
+        // The removal of a sick voter can make the healthy ones a majority, which `check` would take
+        // to be as old as their health.
+        if !has_healthy_majority(&world) {
+            no_majority_us = Some(world.now_us());
+        }
+        if no_majority_us.is_none_or(|us| us + BOUND_US <= world.now_us()) {
             check(&world);
         }
     }
 }
 
-/// The time from which the bound counts again, for a reason that [`check`] would not see later.
-fn last_excuse_us(world: &World) -> Option<u64> {
+fn has_healthy_majority(world: &World) -> bool {
     let cluster = world.cluster.borrow();
     let is_healthy = |machine| cluster.healthy_since_us(machine).is_some();
-    // The removal of a sick voter can make the healthy ones a majority.
     let memberships = world.properties.borrow().logs.possible_memberships();
-    if !memberships.iter().all(|membership| membership.has_quorum(is_healthy)) {
-        return Some(world.now_us());
-    }
-    // After a restart, a member does not know that it has blocked the commits (decision 83).
-    let sick_leader = cluster.leader.filter(|leader| !is_healthy(*leader))?;
-    cluster.nodes.get(&sick_leader)?.started_us
+    memberships.iter().all(|membership| membership.has_quorum(is_healthy))
 }
 
 /// Makes a write that changes nothing and needs no space, and a linearizable read.

@@ -40,6 +40,7 @@ pub enum Scenario {
     /// The leader alone has faults of its links or its disk, for longer than the bound of liveness.
     SickLeader,
     /// The large packets of the leader are lost, so that its heartbeats arrive, but not its entries.
+    /// It may restart before it has noticed that.
     OnlyHeartbeats,
 }
 
@@ -160,8 +161,14 @@ async fn only_heartbeats(world: &Rc<World>, leader: MachineId, follower: Machine
     let fault = LinkFault::LosesLarge { bytes_max: world.pick(&[400, 1400]) };
     let effects =
         others(world, leader).into_iter().map(|to| Effect::Link { from: leader, to, fault });
-    let writes = async { clients::burst(world, Some(leader), 8, 4) };
-    join(impose(world, vec![leader], effects.collect(), BEYOND_BOUND_US), writes).await;
+    let meanwhile = async {
+        clients::burst(world, Some(leader), 8, 4);
+        world.sleep(world.between(6 * SECOND_US..14 * SECOND_US)).await;
+        if world.has_faults() && world.one_in(2) {
+            crashes::crash(world, leader, world.pick(&[Crash::Kill, Crash::Stop]), 0);
+        }
+    };
+    join(impose(world, vec![leader], effects.collect(), BEYOND_BOUND_US), meanwhile).await;
 }
 
 /// Afterwards the follower needs old entries, or a snapshot.
