@@ -112,15 +112,10 @@ impl ApplyMonitor {
         self.recovery_ticks = RECOVERY_TIMEOUTS * self.election_ticks;
     }
 
-    /// Lets the others campaign first, until there is a leader. Unlike [`ApplyMonitor::stand_back`],
-    /// this does not reject a transfer, which is how a rolling restart continues.
+    /// Delays the next campaign, unless there is a leader before it. Unlike
+    /// [`ApplyMonitor::stand_back`], this rejects no transfer, which a rolling restart needs next.
     pub(crate) fn yield_election(&mut self) {
         self.yields_election = true;
-    }
-
-    /// Must be called when this member learns of a leader, or becomes it.
-    pub(crate) fn leader_known(&mut self) {
-        self.yields_election = false;
     }
 
     /// Processes a tick, with the current commit index and applied index.
@@ -157,11 +152,22 @@ impl ApplyMonitor {
 
     /// Returns whether to delay a campaign, so that other members can campaign first. Must be
     /// called in each tick; `is_due` is true if raft would campaign in it.
-    pub(crate) fn delays_campaign(&mut self, is_due: bool) -> bool {
+    pub(crate) fn delays_campaign(&mut self, is_due: bool, has_leader: bool) -> bool {
+        if !is_due && !has_leader {
+            // Without pre-votes, each campaign of another member resets raft's timer, even one that
+            // cannot succeed. If that began the delay again, it would never end.
+            self.delayed_ticks += u64::from(self.delayed_ticks > 0);
+            return false;
+        }
         let delay = CAMPAIGN_DELAY_TIMEOUTS * self.election_ticks;
         let yields = self.yields_election || !self.can_lead();
         let delays = is_due && yields && self.delayed_ticks < delay;
-        self.delayed_ticks = if delays { self.delayed_ticks + 1 } else { 0 };
+        if delays {
+            self.delayed_ticks += 1;
+        } else {
+            self.delayed_ticks = 0;
+            self.yields_election = false;
+        }
         delays
     }
 
@@ -304,14 +310,24 @@ mod tests {
     #[test]
     fn a_member_that_cannot_apply_campaigns_after_the_others() {
         let mut monitor = monitor();
-        assert!(!monitor.delays_campaign(true));
+        assert!(!monitor.delays_campaign(true, true));
         monitor.set_fit(false);
         for _ in 0..2 {
-            assert!(monitor.delays_campaign(true));
-            assert!(!monitor.delays_campaign(false), "there is a leader");
-            let delayed = (0..).take_while(|_| monitor.delays_campaign(true));
+            assert!(monitor.delays_campaign(true, true));
+            assert!(!monitor.delays_campaign(false, true), "there is a leader");
+            let delayed = (0..).take_while(|_| monitor.delays_campaign(true, true));
             let delay = delayed.count() as u64;
             assert_eq!(delay, CAMPAIGN_DELAY_TIMEOUTS * TIMEOUT);
         }
+    }
+
+    #[test]
+    fn a_member_that_yields_an_election_delays_one_campaign() {
+        let mut monitor = monitor();
+        monitor.yield_election();
+        assert!(!monitor.delays_campaign(false, false));
+        let delayed = (0..).take_while(|_| monitor.delays_campaign(true, false));
+        assert_eq!(delayed.count() as u64, CAMPAIGN_DELAY_TIMEOUTS * TIMEOUT);
+        assert!(!monitor.delays_campaign(true, false));
     }
 }

@@ -744,13 +744,14 @@ impl RaftNode {
             && raft.promotable()
             && next >= raft.randomized_election_timeout();
         let committed = raft.raft_log.committed;
+        let has_leader = raft.leader_id != raft::INVALID_ID;
         let is_alone = raft.prs().conf().voters().ids().len() == 1;
         self.apply_monitor.tick(committed, self.delivery.applied());
         // No campaign while writes are pending or a snapshot is being installed. A member that
         // cannot apply entries lets the others campaign first. Its election timer still runs,
         // because raft grants no vote within an election timeout of the last message from a leader.
         let delays_campaign = would_campaign && !self.all_durable()
-            || self.apply_monitor.delays_campaign(would_campaign && !is_alone);
+            || self.apply_monitor.delays_campaign(would_campaign && !is_alone, has_leader);
         if delays_campaign {
             mark!("campaign is delayed by a slow disk or applier");
             self.raw.raft.election_elapsed = next;
@@ -859,9 +860,6 @@ impl RaftNode {
         self.last_state = state;
         let timeout = self.election_ticks + self.rng.below(self.election_ticks);
         raft.set_randomized_election_timeout(timeout as usize);
-        if raft.leader_id != raft::INVALID_ID {
-            self.apply_monitor.leader_known();
-        }
         if raft.state != StateRole::Leader {
             raft.mut_store().drop_pending();
             self.reads.drop_forwarded();

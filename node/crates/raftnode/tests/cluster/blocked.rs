@@ -144,6 +144,23 @@ fn a_restarted_leader_is_elected_if_its_log_is_needed() {
 }
 
 #[test]
+fn campaigns_that_cannot_succeed_do_not_delay_the_only_one_that_can_for_ever() {
+    for seed in 0..20 {
+        let mut cluster = cluster(&[1, 2, 3], seed);
+        cluster.crash(2);
+        cluster.crash(3);
+        cluster.put(1, "tail=1");
+        cluster.crash(1);
+        for id in [1, 2] {
+            cluster.restart_with(id, |config| config.pre_vote = false);
+        }
+        cluster.node(1).inputs.is_fit_to_lead = Some(seed % 2 == 0);
+        run(&mut cluster, 30);
+        assert!(cluster.node(2).machine.keys.contains_key("tail"), "seed {seed}");
+    }
+}
+
+#[test]
 fn a_restarted_leader_yields_only_until_there_is_another() {
     let mut cluster = cluster(&[1, 2, 3], 1);
     restart_with_tail(&mut cluster);

@@ -172,10 +172,15 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn start(id: u64, seed: u64, disk: Disk) -> Node {
+        Node::start_with(id, seed, disk, |_| {})
+    }
+
+    fn start_with(id: u64, seed: u64, disk: Disk, configure: fn(&mut Config)) -> Node {
         let mut config = Config::new(MemberId(id), Box::new(SeededRng::new(seed ^ id)));
         config.election_ticks = ELECTION_TICKS;
         config.unapplied_bytes_max = UNAPPLIED_BYTES_MAX;
         config.follower_unapplied_bytes_max = FOLLOWER_UNAPPLIED_BYTES_MAX;
+        configure(&mut config);
         let machine = disk.machine.clone();
         let recovered = Recovered {
             hard_state: disk.hard_state,
@@ -330,8 +335,12 @@ impl Cluster {
     }
 
     pub(crate) fn restart(&mut self, id: u64) {
+        self.restart_with(id, |_| {});
+    }
+
+    pub(crate) fn restart_with(&mut self, id: u64, configure: fn(&mut Config)) {
         let (disk, seed) = self.down.remove(&id).unwrap_or_else(|| panic!("n{id} is not stopped"));
-        self.nodes.insert(id, Node::start(id, seed, disk));
+        self.nodes.insert(id, Node::start_with(id, seed, disk, configure));
         self.settle();
     }
 
