@@ -4,7 +4,8 @@
 //! raft sends the peer no other message until then. Only the end of its term ends it without one.
 
 use std::io;
-use std::os::fd::AsFd as _;
+use std::net::Shutdown;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -195,9 +196,11 @@ pub(crate) async fn post(
     let socket = Arc::new(OnceLock::new());
     let client = caller.client.sharing_socket(socket.clone());
     let exchange = async {
+        let abort = AbortOnDrop(Some(&socket));
         let answer = client.send_once(url, request).await?;
         let (head, body) = answer.into_parts();
         let text = read_whole(body, ANSWER_BYTES_MAX, url, path).await?;
+        abort.disarm();
         check_post(&caller.config, url.with(path), head.status, &head.headers, &text)
     };
     // hyper also requests nothing while megabytes drain from the buffers.
@@ -218,6 +221,28 @@ pub(crate) async fn post(
     match (outcome, progress.lock().failed.take()) {
         (Err(_), Some(reason)) => Err(Error::Source { url: url.with(path), reason }),
         (outcome, _) => outcome,
+    }
+}
+
+/// Resets the connection of a transfer that ends without a response. hyper and the kernel would first
+/// send the megabytes in their buffers, which takes the link, and a slot of the receiver, from the next
+/// transfer.
+struct AbortOnDrop<'a>(Option<&'a OnceLock<OwnedFd>>);
+
+impl AbortOnDrop<'_> {
+    fn disarm(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for AbortOnDrop<'_> {
+    fn drop(&mut self) {
+        let Some(socket) = self.0.and_then(OnceLock::get) else { return };
+        let socket = socket2::SockRef::from(socket);
+        // These fail only if the connection has ended already. The shutdown makes hyper's write fail,
+        // so that it closes its descriptor.
+        let _ = socket.set_linger(Some(Duration::ZERO));
+        let _ = socket.shutdown(Shutdown::Write);
     }
 }
 

@@ -173,6 +173,23 @@ fn a_transfer_ends_with_its_term_and_is_not_reported() {
 }
 
 #[test]
+fn a_transfer_that_has_ended_does_not_send_what_is_buffered() {
+    let a = Member::start(1);
+    let listener = listen();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    a.transport.add_peer(MemberId(2), &[url]).unwrap();
+    send(&a, MemberId(2), 1 << 30, End::Whole);
+    let mut connections = listener.incoming().map(Result::unwrap);
+    let transfer = connections.find(|mut tcp| {
+        let mut line = [0; 19];
+        tcp.read_exact(&mut line).is_ok() && &line == b"POST /raft/snapshot"
+    });
+    let transfer = transfer.unwrap();
+    a.transport.set_term(2);
+    eventually("the connection is reset", || transfer.take_error().unwrap().is_some());
+}
+
+#[test]
 fn every_snapshot_is_reported_exactly_once() {
     let (a, b) = pair();
     // To an unknown member.
