@@ -561,7 +561,7 @@ fn run_suite(
         deadline: None,
         test_max: TEST_MAX.mul_f64(slowdown),
         at_once: suite.at_once,
-        threads: suite.threads,
+        threads: threads(suite, slowdown),
         environment: &environment,
     };
     let outcomes = runner::run(programs, &settings, print_outcome)?;
@@ -570,6 +570,14 @@ fn run_suite(
     println!("{}", time_report(suite.name, took, budget));
     print_slowest(&outcomes, if over { SLOWEST_OVER_BUDGET } else { SLOWEST });
     Ok((outcomes, skipped_tests.read()?))
+}
+
+/// On a slow machine, even tests that mostly wait fill the cores. More of them at once then gain
+/// nothing, and miss their own deadlines, which are not scaled.
+fn threads(suite: &Suite, slowdown: f64) -> usize {
+    const SLOW_FROM: f64 = 2.0;
+    const SLOW_THREADS_MAX: usize = 8;
+    if slowdown < SLOW_FROM { suite.threads } else { suite.threads.min(SLOW_THREADS_MAX) }
 }
 
 /// The time of a suite. A suite over its budget only causes a warning, because the time also depends

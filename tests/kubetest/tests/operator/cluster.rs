@@ -1,7 +1,7 @@
 //! A QuorateCluster under test: changes by a user, its status, and the state of its members.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use testkit::{Etcdctl, eventually};
@@ -148,13 +148,15 @@ impl Cluster {
         within: Duration,
         holds: impl Fn(&Value) -> bool,
     ) -> Value {
+        let began = Instant::now();
         eventually(&format!("{description} of {}", self.ns.name), within, || {
             let object = self.object();
             if holds(&object) {
                 return Ok(object);
             }
             std::thread::sleep(Duration::from_millis(100));
-            Err(self.summary(&object))
+            // Only the last error is shown, and a summary costs the shared API server two lists.
+            Err(if began.elapsed() < within { String::new() } else { self.summary(&object) })
         })
     }
 
