@@ -40,6 +40,10 @@ const RECOVERY_TIMEOUTS: u64 = 5;
 /// Election timeouts by which a member that cannot apply entries delays its campaign.
 const CAMPAIGN_DELAY_TIMEOUTS: u64 = 3;
 
+/// Election timeouts for which a leader that has blocked the commits lets the others campaign first.
+/// They outlast the terms of further such leaders, or two of them could take turns for ever.
+const SUSPECT_TIMEOUTS: u64 = 60;
+
 /// Election timeouts between two attempts to transfer the leadership to all voters.
 const RETRY_TIMEOUTS: u64 = 10;
 
@@ -63,6 +67,8 @@ pub(crate) struct ApplyMonitor {
     is_fit: bool,
     /// Ticks until a member that is fit again counts as recovered.
     recovery_ticks: u64,
+    /// The ticks that remain of [`SUSPECT_TIMEOUTS`].
+    suspect_ticks: u64,
     /// The applied index at the last tick.
     applied: u64,
     /// Ticks since the applied index last increased, while there are committed entries to apply.
@@ -88,6 +94,7 @@ impl ApplyMonitor {
             election_ticks: u64::from(election_ticks),
             is_fit: true,
             recovery_ticks: 0,
+            suspect_ticks: 0,
             applied,
             idle_ticks: 0,
             delayed_ticks: 0,
@@ -107,8 +114,14 @@ impl ApplyMonitor {
         }
     }
 
+    /// Must be called when a leadership has ended in which nothing had committed for long.
+    pub(crate) fn blocked(&mut self) {
+        self.stand_back();
+        self.suspect_ticks = SUSPECT_TIMEOUTS * self.election_ticks;
+    }
+
     /// Leaves the leadership to the others for a while.
-    pub(crate) fn stand_back(&mut self) {
+    fn stand_back(&mut self) {
         self.recovery_ticks = RECOVERY_TIMEOUTS * self.election_ticks;
     }
 
@@ -129,6 +142,7 @@ impl ApplyMonitor {
         if self.is_fit {
             self.recovery_ticks = self.recovery_ticks.saturating_sub(1);
         }
+        self.suspect_ticks = self.suspect_ticks.saturating_sub(1);
         self.retry_ticks = self.retry_ticks.saturating_sub(1);
         if self.can_lead() {
             self.tried.clear();
@@ -160,7 +174,7 @@ impl ApplyMonitor {
             return false;
         }
         let delay = CAMPAIGN_DELAY_TIMEOUTS * self.election_ticks;
-        let yields = self.yields_election || !self.can_lead();
+        let yields = self.yields_election || self.suspect_ticks > 0 || !self.can_lead();
         let delays = is_due && yields && self.delayed_ticks < delay;
         if delays {
             self.delayed_ticks += 1;

@@ -865,7 +865,7 @@ impl RaftNode {
             self.reads.drop_forwarded();
             if self.commit_monitor.reset() {
                 // Its log is the longest, so it would be likely to win the next election.
-                self.apply_monitor.stand_back();
+                self.apply_monitor.blocked();
             }
         } else {
             self.apply_monitor.elected();

@@ -104,6 +104,26 @@ fn a_leader_whose_appends_are_lost_makes_way_although_its_log_is_the_longest() {
     }
 }
 
+#[test]
+fn two_leaders_whose_appends_are_lost_do_not_take_turns() {
+    let mut successions = 0;
+    for seed in 0..40 {
+        let mut cluster = cluster(&[1, 2, 3, 4, 5], seed);
+        cluster.lost_appends.extend((1..=5).flat_map(|to| [(1, to), (2, to)]));
+        cluster.put(1, "waits=1");
+        for _ in 0..6 {
+            // A stream that is stuck ends after five seconds.
+            cluster.tick_all(4 * ELECTION_TICKS);
+            run(&mut cluster, 1);
+        }
+        let terms = |line| cluster.trace.iter().filter(|found| found.starts_with(line)).count();
+        successions += terms("n2 Leader");
+        assert_eq!(terms("n1 Leader"), 0, "seed {seed}");
+        assert!(cluster.leader() > Some(2), "seed {seed}");
+    }
+    assert!(successions > 0);
+}
+
 /// Restarts the leader with an entry that it alone has.
 fn restart_with_tail(cluster: &mut Cluster) {
     cluster.lost_appends.extend([(1, 2), (1, 3)]);
