@@ -44,6 +44,10 @@ const CAMPAIGN_DELAY_TIMEOUTS: u64 = 3;
 /// They outlast the terms of further such leaders, or two of them could take turns for ever.
 const SUSPECT_TIMEOUTS: u64 = 60;
 
+/// The delay of a campaign in that time, after [`RECOVERY_TIMEOUTS`]. The fault may have ended, so this
+/// member must come after those without one, but before a leader that has only just stepped down.
+const SUSPECT_DELAY_TIMEOUTS: u64 = 1;
+
 /// Election timeouts between two attempts to transfer the leadership to all voters.
 const RETRY_TIMEOUTS: u64 = 10;
 
@@ -173,9 +177,14 @@ impl ApplyMonitor {
             self.delayed_ticks += u64::from(self.delayed_ticks > 0);
             return false;
         }
-        let delay = CAMPAIGN_DELAY_TIMEOUTS * self.election_ticks;
-        let yields = self.yields_election || self.suspect_ticks > 0 || !self.can_lead();
-        let delays = is_due && yields && self.delayed_ticks < delay;
+        let timeouts = if self.yields_election || !self.can_lead() {
+            CAMPAIGN_DELAY_TIMEOUTS
+        } else if self.suspect_ticks > 0 {
+            SUSPECT_DELAY_TIMEOUTS
+        } else {
+            0
+        };
+        let delays = is_due && self.delayed_ticks < timeouts * self.election_ticks;
         if delays {
             self.delayed_ticks += 1;
         } else {

@@ -124,6 +124,24 @@ fn two_leaders_whose_appends_are_lost_do_not_take_turns() {
     assert!(successions > 0);
 }
 
+#[test]
+fn a_leader_that_has_recovered_comes_before_one_that_has_just_stepped_down() {
+    for seed in 0..10 {
+        let mut cluster = cluster(&[1, 2, 3], seed);
+        cluster.lost_appends.extend([(1, 2), (1, 3)]);
+        assert_is_replaced_after(&mut cluster, 3);
+        let second = cluster.leader().unwrap();
+        let third = if second == 2 { 3 } else { 2 };
+        cluster.lost_appends.clear();
+        cluster.lost_appends.insert((second, third));
+        cluster.put(second, "missed=1");
+        cluster.lost_appends.insert((second, 1));
+        cluster.put(second, "waits=2");
+        run(&mut cluster, 9);
+        assert_eq!(cluster.leader(), Some(1), "seed {seed}");
+    }
+}
+
 /// Restarts the leader with an entry that it alone has.
 fn restart_with_tail(cluster: &mut Cluster) {
     cluster.lost_appends.extend([(1, 2), (1, 3)]);
