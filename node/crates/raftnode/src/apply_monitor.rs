@@ -41,7 +41,7 @@ const RECOVERY_TIMEOUTS: u64 = 5;
 const CAMPAIGN_DELAY_TIMEOUTS: u64 = 3;
 
 /// Election timeouts for which a leader that has blocked the commits lets the others campaign first.
-/// They outlast the terms of further such leaders, or two of them could take turns for ever.
+/// They outlast the terms of further such leaders, or two of them could alternate indefinitely.
 const SUSPECT_TIMEOUTS: u64 = 60;
 
 /// The delay of a campaign in that time, after [`RECOVERY_TIMEOUTS`]. The fault may have ended, so this

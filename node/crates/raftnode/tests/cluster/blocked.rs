@@ -38,6 +38,11 @@ fn run(cluster: &mut Cluster, timeouts: u32) {
     }
 }
 
+fn successor(cluster: &Cluster) -> u64 {
+    let leader = cluster.leader().filter(|leader| *leader != 1);
+    leader.unwrap_or_else(|| panic!("no other leader: {:#?}", cluster.trace))
+}
+
 fn has_left(cluster: &Cluster) -> bool {
     cluster.trace.iter().any(|line| line.starts_with("n1 Follower"))
 }
@@ -68,8 +73,7 @@ fn assert_stays(cluster: &mut Cluster, timeouts: u32) {
 fn assert_is_replaced_after(cluster: &mut Cluster, timeouts: u32) {
     assert_stays(cluster, timeouts - 1);
     run(cluster, 7);
-    let leader = cluster.leader().filter(|leader| *leader != 1);
-    let leader = leader.unwrap_or_else(|| panic!("no other leader: {:#?}", cluster.trace));
+    let leader = successor(cluster);
     cluster.put(leader, "after=1");
     assert!(cluster.node(leader).machine.keys.contains_key("after"), "{:#?}", cluster.trace);
 }
@@ -157,8 +161,7 @@ fn a_restarted_leader_with_uncommitted_entries_lets_the_others_campaign_first() 
         let mut cluster = cluster(&[1, 2, 3], seed);
         restart_with_tail(&mut cluster);
         run(&mut cluster, 4);
-        let leader = cluster.leader().filter(|leader| *leader != 1);
-        let leader = leader.unwrap_or_else(|| panic!("no other leader: {:#?}", cluster.trace));
+        let leader = successor(&cluster);
         cluster.node(leader).inputs.transfer_to = Some(MemberId(1));
         cluster.settle();
         assert_eq!(cluster.leader(), Some(1), "it accepts a transfer at once");
@@ -182,7 +185,7 @@ fn a_restarted_leader_is_elected_if_its_log_is_needed() {
 }
 
 #[test]
-fn campaigns_that_cannot_succeed_do_not_delay_the_only_one_that_can_for_ever() {
+fn campaigns_that_cannot_succeed_do_not_prevent_the_only_one_that_can() {
     for seed in 0..20 {
         let mut cluster = cluster(&[1, 2, 3], seed);
         cluster.crash(2);
