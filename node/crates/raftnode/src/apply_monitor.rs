@@ -12,10 +12,9 @@
 //!            failed again, and nothing was applied ─▶ step down, once
 //! ```
 //!
-//! A member that cannot apply rejects a transfer, and lets the others campaign first. It does
-//! campaign eventually, because its log may be the only one with all committed entries. A member
-//! that is elected in this state stays leader, so the leadership does not move in circles if all
-//! disks are full.
+//! A member that cannot apply rejects a transfer, and campaigns late (`campaign_delay.rs`). If it is
+//! elected in this state, it stays leader, so the leadership does not move in circles if all disks
+//! are full.
 //!
 //! All inputs are arguments: indexes, ticks, and the leader's information about the other voters.
 
@@ -36,17 +35,6 @@ const FOLLOWER_STALLED_TIMEOUTS: u64 = 1;
 /// Election timeouts for which a member must be fit again before it accepts the leadership.
 /// Otherwise a disk that is nearly full, or often slow, would move the leadership again and again.
 const RECOVERY_TIMEOUTS: u64 = 5;
-
-/// Election timeouts by which a member that cannot apply entries delays its campaign.
-const CAMPAIGN_DELAY_TIMEOUTS: u64 = 3;
-
-/// Election timeouts for which a leader that has blocked the commits lets the others campaign first.
-/// They outlast the terms of further such leaders, or two of them could alternate indefinitely.
-const SUSPECT_TIMEOUTS: u64 = 60;
-
-/// The delay of a campaign in that time, after [`RECOVERY_TIMEOUTS`]. The fault may have ended, so this
-/// member must come after those without one, but before a leader that has only just stepped down.
-const SUSPECT_DELAY_TIMEOUTS: u64 = 1;
 
 /// Election timeouts between two attempts to transfer the leadership to all voters.
 const RETRY_TIMEOUTS: u64 = 10;
@@ -71,16 +59,10 @@ pub(crate) struct ApplyMonitor {
     is_fit: bool,
     /// Ticks until a member that is fit again counts as recovered.
     recovery_ticks: u64,
-    /// The ticks that remain of [`SUSPECT_TIMEOUTS`].
-    suspect_ticks: u64,
     /// The applied index at the last tick.
     applied: u64,
     /// Ticks since the applied index last increased, while there are committed entries to apply.
     idle_ticks: u64,
-    /// Ticks by which the current campaign has been delayed.
-    delayed_ticks: u64,
-    /// See [`ApplyMonitor::yield_election`].
-    yields_election: bool,
     /// Voters to which a transfer was tried in this attempt.
     tried: BTreeSet<u64>,
     /// Failed attempts with all voters.
@@ -98,11 +80,8 @@ impl ApplyMonitor {
             election_ticks: u64::from(election_ticks),
             is_fit: true,
             recovery_ticks: 0,
-            suspect_ticks: 0,
             applied,
             idle_ticks: 0,
-            delayed_ticks: 0,
-            yields_election: false,
             tried: BTreeSet::new(),
             attempts: 0,
             retry_ticks: 0,
@@ -118,21 +97,9 @@ impl ApplyMonitor {
         }
     }
 
-    /// Must be called when a leadership has ended in which nothing had committed for long.
-    pub(crate) fn blocked(&mut self) {
-        self.stand_back();
-        self.suspect_ticks = SUSPECT_TIMEOUTS * self.election_ticks;
-    }
-
     /// Leaves the leadership to the others for a while.
-    fn stand_back(&mut self) {
+    pub(crate) fn stand_back(&mut self) {
         self.recovery_ticks = RECOVERY_TIMEOUTS * self.election_ticks;
-    }
-
-    /// Delays the next campaign, unless there is a leader before it. Unlike
-    /// [`ApplyMonitor::stand_back`], this rejects no transfer, which a rolling restart needs next.
-    pub(crate) fn yield_election(&mut self) {
-        self.yields_election = true;
     }
 
     /// Processes a tick, with the current commit index and applied index.
@@ -146,7 +113,6 @@ impl ApplyMonitor {
         if self.is_fit {
             self.recovery_ticks = self.recovery_ticks.saturating_sub(1);
         }
-        self.suspect_ticks = self.suspect_ticks.saturating_sub(1);
         self.retry_ticks = self.retry_ticks.saturating_sub(1);
         if self.can_lead() {
             self.tried.clear();
@@ -166,32 +132,6 @@ impl ApplyMonitor {
         self.is_fit
             && self.recovery_ticks == 0
             && self.idle_ticks < FOLLOWER_STALLED_TIMEOUTS * self.election_ticks
-    }
-
-    /// Returns whether to delay a campaign, so that other members can campaign first. Must be
-    /// called in each tick; `is_due` is true if raft would campaign in it.
-    pub(crate) fn delays_campaign(&mut self, is_due: bool, has_leader: bool) -> bool {
-        if !is_due && !has_leader {
-            // Without pre-votes, each campaign of another member resets raft's timer, even one that
-            // cannot succeed. If that began the delay again, it would never end.
-            self.delayed_ticks += u64::from(self.delayed_ticks > 0);
-            return false;
-        }
-        let timeouts = if self.yields_election || !self.can_lead() {
-            CAMPAIGN_DELAY_TIMEOUTS
-        } else if self.suspect_ticks > 0 {
-            SUSPECT_DELAY_TIMEOUTS
-        } else {
-            0
-        };
-        let delays = is_due && self.delayed_ticks < timeouts * self.election_ticks;
-        if delays {
-            self.delayed_ticks += 1;
-        } else {
-            self.delayed_ticks = 0;
-            self.yields_election = false;
-        }
-        delays
     }
 
     /// Must be called when this member is elected.
@@ -328,29 +268,5 @@ mod tests {
         assert!(!monitor.can_lead(), "the disk has space only since this tick");
         ticks(&mut monitor, RECOVERY_TIMEOUTS * TIMEOUT, 6, 6);
         assert!(monitor.can_lead());
-    }
-
-    #[test]
-    fn a_member_that_cannot_apply_campaigns_after_the_others() {
-        let mut monitor = monitor();
-        assert!(!monitor.delays_campaign(true, true));
-        monitor.set_fit(false);
-        for _ in 0..2 {
-            assert!(monitor.delays_campaign(true, true));
-            assert!(!monitor.delays_campaign(false, true), "there is a leader");
-            let delayed = (0..).take_while(|_| monitor.delays_campaign(true, true));
-            let delay = delayed.count() as u64;
-            assert_eq!(delay, CAMPAIGN_DELAY_TIMEOUTS * TIMEOUT);
-        }
-    }
-
-    #[test]
-    fn a_member_that_yields_an_election_delays_one_campaign() {
-        let mut monitor = monitor();
-        monitor.yield_election();
-        assert!(!monitor.delays_campaign(false, false));
-        let delayed = (0..).take_while(|_| monitor.delays_campaign(true, false));
-        assert_eq!(delayed.count() as u64, CAMPAIGN_DELAY_TIMEOUTS * TIMEOUT);
-        assert!(!monitor.delays_campaign(true, false));
     }
 }

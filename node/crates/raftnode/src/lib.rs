@@ -50,10 +50,11 @@
 //! * **The log in memory** (`log.rs`), which is limited; older entries are read from the WAL when a
 //!   peer needs them.
 //! * **The apply monitor** (`apply_monitor.rs`). A leader that cannot apply committed entries
-//!   transfers its leadership. A follower in this state does not become a candidate, and rejects
-//!   appends that would exceed its memory limit.
+//!   transfers its leadership. A follower in this state rejects transfers, and appends that would
+//!   exceed its memory limit.
 //! * **The commit monitor** (`commit_monitor.rs`). A leader whose disk or links keep a quorum from
 //!   storing entries steps down.
+//! * **The campaign delay** (`campaign_delay.rs`). Such members let the others campaign first.
 //! * **Deterministic election timeouts**, drawn from the given generator after each call into
 //!   raft-rs that has changed the term, the role or the leader. The same inputs return the same
 //!   effects.
@@ -66,6 +67,7 @@ mod ack_dedup;
 mod admit;
 mod apply_monitor;
 mod bootstrap;
+mod campaign_delay;
 mod commit_monitor;
 mod delivery;
 mod forwarded;

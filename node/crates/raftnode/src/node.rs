@@ -16,6 +16,7 @@ use crate::ack_dedup::AckDedup;
 use crate::admit::{Refusal, View, admit};
 use crate::apply_monitor::{ApplyMonitor, Decision};
 use crate::bootstrap::{check_recovered, first_conf_state};
+use crate::campaign_delay::{CampaignDelay, Candidacy};
 use crate::commit_monitor::{CommitMonitor, Fault, Indexes, may_have_blocked};
 use crate::delivery::Delivery;
 use crate::forwarded::Forwarded;
@@ -44,6 +45,7 @@ pub struct RaftNode {
     unapplied_bytes_max: u64,
     follower_unapplied_bytes_max: u64,
     apply_monitor: ApplyMonitor,
+    campaign_delay: CampaignDelay,
     commit_monitor: CommitMonitor,
     /// Ticks since the start.
     now: u64,
@@ -136,6 +138,7 @@ impl RaftNode {
             unapplied_bytes_max,
             follower_unapplied_bytes_max,
             apply_monitor: ApplyMonitor::new(election_ticks, applied),
+            campaign_delay: CampaignDelay::new(election_ticks),
             commit_monitor: CommitMonitor::new(election_ticks.into(), tick),
             now: 0,
             last_state: (0, StateRole::Leader, 0),
@@ -162,7 +165,8 @@ impl RaftNode {
         }
         if may_have_blocked(&node.raw.raft) {
             mark!("restarted leader lets the others campaign first");
-            node.apply_monitor.yield_election();
+            // It still accepts a transfer, which a rolling restart needs next.
+            node.campaign_delay.may_have_blocked();
         }
         node.on_raft_change();
         Ok(node)
@@ -747,11 +751,16 @@ impl RaftNode {
         let has_leader = raft.leader_id != raft::INVALID_ID;
         let is_alone = raft.prs().conf().voters().ids().len() == 1;
         self.apply_monitor.tick(committed, self.delivery.applied());
-        // No campaign while writes are pending or a snapshot is being installed. A member that
-        // cannot apply entries lets the others campaign first. Its election timer still runs,
-        // because raft grants no vote within an election timeout of the last message from a leader.
-        let delays_campaign = would_campaign && !self.all_durable()
-            || self.apply_monitor.delays_campaign(would_campaign && !is_alone, has_leader);
+        let candidacy = Candidacy {
+            is_due: would_campaign && !is_alone,
+            has_leader,
+            can_lead: self.apply_monitor.can_lead(),
+        };
+        // No campaign while writes are pending or a snapshot is being installed; the delay pauses
+        // meanwhile. The election timer still runs, because raft grants no vote within an election
+        // timeout of the last message from a leader.
+        let delays_campaign =
+            would_campaign && !self.all_durable() || self.campaign_delay.tick(candidacy);
         if delays_campaign {
             mark!("campaign is delayed by a slow disk or applier");
             self.raw.raft.election_elapsed = next;
@@ -865,7 +874,8 @@ impl RaftNode {
             self.reads.drop_forwarded();
             if self.commit_monitor.reset() {
                 // Its log is the longest, so it would be likely to win the next election.
-                self.apply_monitor.blocked();
+                self.campaign_delay.blocked();
+                self.apply_monitor.stand_back();
             }
         } else {
             self.apply_monitor.elected();

@@ -146,6 +146,25 @@ fn a_leader_that_has_recovered_comes_before_one_that_has_just_stepped_down() {
     }
 }
 
+#[test]
+fn an_unfit_follower_comes_before_a_leader_that_has_just_stepped_down() {
+    for seed in 0..20 {
+        let mut cluster = cluster(&[1, 2, 3], seed);
+        cluster.lost_appends.insert((1, 3));
+        cluster.put(1, "missed=1");
+        cluster.lost_appends.insert((1, 2));
+        cluster.node(2).inputs.is_fit_to_lead = Some(false);
+        cluster.put(1, "waits=2");
+        run(&mut cluster, 4);
+        assert_eq!(cluster.leader(), None, "seed {seed}");
+        let next = (0..10 * ELECTION_TICKS).find_map(|_| {
+            cluster.tick_all(1);
+            cluster.leader()
+        });
+        assert_eq!(next, Some(2), "seed {seed}");
+    }
+}
+
 /// Restarts the leader with an entry that it alone has.
 fn restart_with_tail(cluster: &mut Cluster) {
     cluster.lost_appends.extend([(1, 2), (1, 3)]);
