@@ -38,8 +38,12 @@ const LOSS_MEMORY: Duration = Duration::from_secs(20);
 pub(crate) fn may_have_blocked(raft: &Raft<Log>) -> bool {
     let log = &raft.raft_log;
     let has_led = raft.vote == raft.id && log.last_term() == raft.term;
-    let others_are_quorum = raft.prs().conf().voters().ids().len() >= 3;
-    has_led && log.last_index() > log.committed && others_are_quorum
+    has_led && log.last_index() > log.committed && others_are_quorum(raft)
+}
+
+/// Whether another leader could commit without this voter.
+pub(crate) fn others_are_quorum(raft: &Raft<Log>) -> bool {
+    raft.prs().conf().voters().ids().len() >= 3
 }
 
 /// The indexes of the leader's log.

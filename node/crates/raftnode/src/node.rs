@@ -17,7 +17,7 @@ use crate::admit::{Refusal, View, admit};
 use crate::apply_monitor::{ApplyMonitor, Decision};
 use crate::bootstrap::{check_recovered, first_conf_state};
 use crate::campaign_delay::{CampaignDelay, Candidacy};
-use crate::commit_monitor::{CommitMonitor, Fault, Indexes, may_have_blocked};
+use crate::commit_monitor::{CommitMonitor, Fault, Indexes, may_have_blocked, others_are_quorum};
 use crate::delivery::Delivery;
 use crate::forwarded::Forwarded;
 use crate::log::Log;
@@ -138,7 +138,7 @@ impl RaftNode {
             unapplied_bytes_max,
             follower_unapplied_bytes_max,
             apply_monitor: ApplyMonitor::new(election_ticks, applied),
-            campaign_delay: CampaignDelay::new(election_ticks),
+            campaign_delay: CampaignDelay::new(election_ticks, config.tick),
             commit_monitor: CommitMonitor::new(election_ticks.into(), tick),
             now: 0,
             last_state: (0, StateRole::Leader, 0),
@@ -747,21 +747,17 @@ impl RaftNode {
         let would_campaign = raft.state != StateRole::Leader
             && raft.promotable()
             && next >= raft.randomized_election_timeout();
-        let committed = raft.raft_log.committed;
-        let has_leader = raft.leader_id != raft::INVALID_ID;
-        let is_alone = raft.prs().conf().voters().ids().len() == 1;
-        self.apply_monitor.tick(committed, self.delivery.applied());
+        self.apply_monitor.tick(raft.raft_log.committed, self.delivery.applied());
         let candidacy = Candidacy {
-            is_due: would_campaign && !is_alone,
-            has_leader,
+            is_due: would_campaign,
+            is_durable: self.all_durable(),
+            is_only_voter: raft.prs().conf().voters().ids().len() == 1,
+            has_leader: raft.leader_id != raft::INVALID_ID,
             can_lead: self.apply_monitor.can_lead(),
         };
-        // No campaign while writes are pending or a snapshot is being installed; the delay pauses
-        // meanwhile. The election timer still runs, because raft grants no vote within an election
-        // timeout of the last message from a leader.
-        let delays_campaign =
-            would_campaign && !self.all_durable() || self.campaign_delay.tick(candidacy);
-        if delays_campaign {
+        // The election timer runs while a campaign waits, because raft grants no vote within an
+        // election timeout of the last message from a leader.
+        if self.campaign_delay.tick(candidacy) {
             mark!("campaign is delayed by a slow disk or applier");
             self.raw.raft.election_elapsed = next;
             return;
@@ -829,6 +825,10 @@ impl RaftNode {
     }
 
     fn step_down(&mut self) {
+        // A follower's messages wait for its log. If that hangs, the heartbeats of this tick would
+        // arrive just before the next campaign, and make their receivers ignore it.
+        let heartbeat = raft::eraftpb::MessageType::MsgHeartbeat;
+        self.raw.raft.msgs.retain(|message| message.get_msg_type() != heartbeat);
         let term = self.raw.raft.term;
         self.raw.raft.become_follower(term, raft::INVALID_ID);
         self.on_raft_change();
@@ -872,7 +872,7 @@ impl RaftNode {
         if raft.state != StateRole::Leader {
             raft.mut_store().drop_pending();
             self.reads.drop_forwarded();
-            if self.commit_monitor.reset() {
+            if self.commit_monitor.reset() && others_are_quorum(raft) {
                 // Its log is the longest, so it would be likely to win the next election.
                 self.campaign_delay.blocked();
                 self.apply_monitor.stand_back();

@@ -165,6 +165,34 @@ fn an_unfit_follower_comes_before_a_leader_that_has_just_stepped_down() {
     }
 }
 
+#[test]
+fn the_delay_of_a_campaign_passes_while_the_log_hangs() {
+    let mut cluster = cluster(&[1, 2, 3], 1);
+    cluster.crash(3);
+    cluster.lost_appends.insert((1, 2));
+    cluster.node(1).slow_disk = true;
+    cluster.put(1, "waits=1");
+    run(&mut cluster, 20);
+    assert_eq!(cluster.leader(), None);
+    cluster.node(1).slow_disk = false;
+    cluster.sync(1);
+    cluster.tick_all(2);
+    assert_eq!(cluster.leader(), Some(1), "{:#?}", cluster.trace);
+}
+
+#[test]
+fn one_of_two_voters_does_not_wait_for_the_other_to_campaign() {
+    let mut cluster = cluster(&[1, 2], 1);
+    cluster.lost_appends.insert((1, 2));
+    assert_stays(&mut cluster, 5);
+    cluster.crash(2);
+    run(&mut cluster, 2);
+    assert!(has_left(&cluster));
+    cluster.restart(2);
+    run(&mut cluster, 2);
+    assert_eq!(cluster.leader(), Some(1));
+}
+
 /// Restarts the leader with an entry that it alone has.
 fn restart_with_tail(cluster: &mut Cluster) {
     cluster.lost_appends.extend([(1, 2), (1, 3)]);
