@@ -161,8 +161,6 @@ pub(crate) fn on_log_line(world: &World, machine: MachineId, line: &str) {
         awaited.waker.wake_by_ref();
     }
     let node = cluster.node(machine);
-    // A member that catches up grows and shrinks its database between two syncs of its log.
-    world.properties.borrow_mut().alarms.measure(machine, &node.disk);
     if level != "info"
         && let Some(part) = ALARMING_LINES.iter().find(|part| message.contains(**part))
         && (!node.is_damaged || *part == "panicked")

@@ -90,6 +90,10 @@ fn take(world: &Rc<World>, notice: Notice) {
             let checked = world.properties.borrow_mut().on_sync(machine, &disk, Some(file), now_us);
             world.check(checked);
         }
+        Notice::Syncing { machine } => {
+            let cluster = world.cluster.borrow();
+            world.properties.borrow_mut().alarms.measure(machine, &cluster.nodes[&machine].disk);
+        }
         Notice::Ambushed { machine } => faults::on_ambush(world, machine),
     }
 }

@@ -77,6 +77,10 @@ pub enum Notice {
         machine: MachineId,
         file: u64,
     },
+    /// A sync of a file or directory begins, whether or not that is observed.
+    Syncing {
+        machine: MachineId,
+    },
     /// See [`Ambush`](crate::Ambush).
     Ambushed {
         machine: MachineId,

@@ -135,9 +135,6 @@ impl Channel {
             (Request::Kv(Op::RequestPut(_) | Op::RequestDeleteRange(_)), Ok(_)) => {
                 *written_us = world.now_us();
             }
-            (_, Err(Error::NoSpace)) => {
-                world.properties.borrow_mut().alarms.measure(machine, &node.disk);
-            }
             _ => {}
         }
     }

@@ -27,7 +27,8 @@ impl Alarms {
         Alarms { quota_bytes, full: BTreeSet::new() }
     }
 
-    /// Looks at the size of a member's database.
+    /// Looks at the size of a member's database. Must be called at each of its syncs: a new size
+    /// counts for the quota only after the sync of the file, or of the directory if it was replaced.
     pub(crate) fn measure(&mut self, machine: MachineId, disk: &MemDisk) {
         let Some(quota_bytes) = self.quota_bytes.filter(|_| !self.full.contains(&machine)) else {
             return;

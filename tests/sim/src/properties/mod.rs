@@ -112,7 +112,6 @@ impl Properties {
         file: Option<u64>,
         now_us: u64,
     ) -> Checked {
-        self.alarms.measure(machine, disk);
         self.logs.on_sync(machine, disk, file, now_us)?;
         while self.executed < self.logs.committed() {
             let (_, synced_us) = self.logs.entry(self.executed + 1);

@@ -62,6 +62,9 @@ impl Kernel {
     }
 
     pub(super) fn sync(&mut self, call: &Call) -> Outcome {
+        if !self.progress(call).has_waited {
+            self.notices.push_back(Notice::Syncing { machine: call.machine });
+        }
         let disk = self.machines[call.machine].disk.clone();
         if let Object::Directory { path, .. } = self.object(call.machine, call.arguments[0])? {
             let path = path.clone();
