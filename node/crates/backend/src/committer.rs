@@ -76,6 +76,13 @@ impl Committer {
         self.shared.is_due()
     }
 
+    /// Makes the commit that the open has found durable. Until then or until the next commit, a power
+    /// failure can undo it, because the previous process may have ended before its sync.
+    pub fn sync_last_commit(&mut self) -> Result<(), Error> {
+        let base = Arc::clone(&self.shared.layers().tree);
+        self.store.sync_last_commit(&base)
+    }
+
     /// Commits everything that is written now, including the batch behind one that was handed over
     /// earlier. Waits up to `timeout` for the writer to finish its current entry. Returns false if it
     /// has not finished, so that changes may be left.

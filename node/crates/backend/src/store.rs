@@ -176,16 +176,24 @@ impl Store {
         (self.high_water * page, self.high_water.saturating_sub(free) * page)
     }
 
-    /// Writes a batch durably. `base` is the last committed tree. After an error the state is
-    /// unchanged and the caller can try again.
-    pub(crate) fn commit(&mut self, base: &Arc<Tree>, batch: &Layer) -> Result<Arc<Tree>, Error> {
+    /// Makes `base`, the last committed tree, durable if it may not be.
+    pub(crate) fn sync_last_commit(&mut self, base: &Tree) -> Result<(), Error> {
         if self.directory_unsynced {
             self.sync_directory()?;
         }
         if self.meta_unsynced {
+            // A database that is newer than its record counts as edited.
+            self.record.announce(base, base, self.free_count());
             self.write_meta(&base.meta)?;
             self.meta_unsynced = false;
         }
+        Ok(())
+    }
+
+    /// Writes a batch durably. `base` is the last committed tree. After an error the state is
+    /// unchanged and the caller can try again.
+    pub(crate) fn commit(&mut self, base: &Arc<Tree>, batch: &Layer) -> Result<Arc<Tree>, Error> {
+        self.sync_last_commit(base)?;
         let maps = Bucket::ALL.map(|bucket| (bucket, batch.map(bucket)));
         let changes: Vec<BucketChanges<'_>> = maps
             .iter()

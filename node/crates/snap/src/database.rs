@@ -33,6 +33,11 @@ impl Snapshotter {
         self.dir.join(format!("{index:016x}.snap.db"))
     }
 
+    /// Whether that file exists. An error counts as yes, so that the use of the file reports it.
+    pub fn may_have_database(&self, index: u64) -> bool {
+        self.disk.exists(&self.database_path(index)).unwrap_or(true)
+    }
+
     /// Creates a receiver for the database of the snapshot at `index`.
     pub fn receive_database(&self, index: u64) -> Result<DatabaseReceiver, Error> {
         let (temporary, file) = self.temporary()?;

@@ -95,11 +95,49 @@ pub fn read(disk: &dyn Disk, dir: &Path, after: &SnapshotRecord) -> Result<Recov
 /// `ValidSnapshotEntries`). A record beyond it belongs to a snapshot that was received but not yet
 /// committed.
 pub fn valid_snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotRecord>, Error> {
+    snapshots(disk, dir, Abandoned::Keep)
+}
+
+/// Returns the record from which a member starts. `has_database` says whether it has a database with
+/// at least this applied index.
+///
+/// That is the newest record, which is not always the last one: etcd and earlier versions may write
+/// their own snapshot after they have received a newer one. An abandoned record is passed over only
+/// if its database is missing, because a start from it releases the earlier segments.
+pub fn start_snapshot(
+    disk: &dyn Disk,
+    dir: &Path,
+    has_database: impl Fn(u64) -> bool,
+) -> Result<SnapshotRecord, Error> {
+    let newest =
+        |records: Vec<SnapshotRecord>| records.into_iter().max_by_key(|record| record.index);
+    let record = newest(valid_snapshots(disk, dir)?).unwrap_or_default();
+    if has_database(record.index) {
+        return Ok(record);
+    }
+    let earlier = newest(snapshots(disk, dir, Abandoned::Skip)?);
+    Ok(earlier.filter(|earlier| has_database(earlier.index)).unwrap_or(record))
+}
+
+/// What to do with the record of a received snapshot that never took effect: the process ended
+/// before the hard state that commits it, and the next one got the entries instead. The record looks
+/// valid once those are committed.
+#[derive(Clone, Copy, PartialEq)]
+enum Abandoned {
+    Keep,
+    Skip,
+}
+
+fn snapshots(
+    disk: &dyn Disk,
+    dir: &Path,
+    abandoned: Abandoned,
+) -> Result<Vec<SnapshotRecord>, Error> {
     /// A running member may purge a segment after this function listed it and before it opens it.
     const ATTEMPTS_MAX: usize = 3;
     let mut attempt = 1;
     loop {
-        match valid_snapshots_once(disk, dir) {
+        match snapshots_once(disk, dir, abandoned) {
             Err(Error::Io { source, .. })
                 if source.kind() == io::ErrorKind::NotFound && attempt < ATTEMPTS_MAX =>
             {
@@ -110,7 +148,11 @@ pub fn valid_snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotRecord
     }
 }
 
-fn valid_snapshots_once(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotRecord>, Error> {
+fn snapshots_once(
+    disk: &dyn Disk,
+    dir: &Path,
+    abandoned: Abandoned,
+) -> Result<Vec<SnapshotRecord>, Error> {
     let names = names::list(disk, dir)?;
     let mut segments = Vec::new();
     for &name in names::consecutive(&names) {
@@ -123,6 +165,10 @@ fn valid_snapshots_once(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotRecor
         match record.kind {
             kind::SNAPSHOT => snapshots.push(decode_snapshot(&decoder, record.data)?),
             kind::STATE => state = decode_state(&decoder, record.data)?,
+            kind::ENTRY if abandoned == Abandoned::Skip => {
+                let entry = decode_entry(&decoder, record.data)?;
+                snapshots.retain(|snapshot| snapshot.index < entry.index);
+            }
             _ => {}
         }
     }
@@ -335,16 +381,12 @@ pub(crate) fn clear_after_tail(
             segment.file.allocate(tail.offset, segment.len - tail.offset).map_err(failed)?;
         }
     }
-    // Sync even if nothing was cut: the records just read may be only in the page cache, if the
-    // previous process ended between a write and its sync.
-    segment.file.sync_data().map_err(|source| {
-        mark!("sync of the log fails at a start");
-        // After a failed fsync the kernel marks the pages as clean, and a sync at the next start
-        // would succeed without writing them. Writing the same bytes again marks the pages as
-        // dirty.
-        let _ = copy_bytes(segment, &*segment.file, tail.offset);
-        failed(source)
-    })?;
+    // The records just read may be only in the page cache, if the previous process ended between a
+    // write and its sync. If that sync has failed, the kernel has marked their pages as clean, and
+    // another one would succeed without writing them. Writing the same bytes marks them as dirty.
+    copy_bytes(segment, &*segment.file, tail.offset)
+        .and_then(|()| segment.file.sync_data())
+        .map_err(|source| Error::io("sync", &segment.path, source))?;
     Ok(repair)
 }
 

@@ -177,11 +177,18 @@ pub(crate) fn read(
     if !wal::exists(&*disk, &wal_dir)? {
         return Err(Error::NoMember(paths.data_dir.clone(), wal_dir));
     }
-    // As at the start of a member: the record with the highest index, not the last written.
-    let snapshot = wal::valid_snapshots(&*disk, &wal_dir)?
-        .into_iter()
-        .max_by_key(|record| record.index)
-        .unwrap_or_default();
+    let open = |path: &Path| Backend::open(disk.clone(), path, backend::Options::default());
+    let snapshotter = Snapshotter::new(disk.clone(), &paths.snap());
+    let mut path = paths.database();
+    // Its error is reported later, with the IDs from the log.
+    let opened = open(&path);
+    let has_database = |index| match &opened {
+        Ok((backend, _, _)) => {
+            index <= backend.committed_index() || snapshotter.may_have_database(index)
+        }
+        Err(_) => true,
+    };
+    let snapshot = wal::start_snapshot(&*disk, &wal_dir, has_database)?;
     let log = wal::read(&*disk, &wal_dir, &snapshot)?;
     let member = MemberId(log.metadata.node_id);
     let cluster = log.metadata.cluster_id;
@@ -191,10 +198,7 @@ pub(crate) fn read(
         }
         error => Error::Backend(error),
     };
-    let open = |path: &Path| Backend::open(disk.clone(), path, backend::Options::default());
-    let snapshotter = Snapshotter::new(disk.clone(), &paths.snap());
-    let mut path = paths.database();
-    let (mut backend, _, _) = open(&path).map_err(held)?;
+    let (mut backend, _, _) = opened.map_err(held)?;
     if backend.committed_index() < snapshot.index {
         // At its next start the member would replace the database with the received one.
         let received = snapshotter.database_path(snapshot.index);

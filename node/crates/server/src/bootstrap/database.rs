@@ -18,10 +18,12 @@ static LEASE_CHECKPOINT_SECONDS: Limit = Limit::new("server::LEASE_CHECKPOINT_SE
 
 /// Refuses the directory of a newer etcd. To be called before any file is interpreted or changed:
 /// the other files have no version, and what is new in them would look like damage.
-pub(super) fn refuse_newer(disk: &Arc<dyn Disk>, config: &config::Storage) -> Result<(), Error> {
+///
+/// Returns the applied index of the database, or 0 if it cannot be opened.
+pub(super) fn refuse_newer(disk: &Arc<dyn Disk>, config: &config::Storage) -> Result<u64, Error> {
     let db = config.database_path();
     if !exists(disk, &db)? {
-        return Ok(());
+        return Ok(0);
     }
     let options = backend::Options { defer_check_bytes: 0, ..backend::Options::default() };
     let backend = match Backend::open(disk.clone(), &db, options) {
@@ -29,11 +31,11 @@ pub(super) fn refuse_newer(disk: &Arc<dyn Disk>, config: &config::Storage) -> Re
         // It may be that of a sync, which a second attempt would not report.
         Err(error @ backend::Error::Io { .. }) => return Err(error.into()),
         // The restart reports damage and a running process, after those of the log.
-        Err(_) => return Ok(()),
+        Err(_) => return Ok(0),
     };
     match membership::store::check_not_newer(&backend.view()) {
         Err(membership::Error::Newer(reason)) => Err(Error::Newer { db, reason }),
-        _ => Ok(()),
+        _ => Ok(backend.committed_index()),
     }
 }
 

@@ -50,7 +50,10 @@ pub(super) fn first_start(
         Err(error) => {
             // This start has created both: there was no database before, and the log has been
             // locked since its creation.
-            let removed = match disk.remove_file(&db) {
+            // A power failure must not leave the database without its log.
+            let removed =
+                disk.remove_file(&db).and_then(|()| disk.sync_dir(&config.storage.snap_dir()));
+            let removed = match removed {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                     Err(Error::io("remove", &db)(error))
                 }
@@ -208,6 +211,10 @@ mod tests {
                 }
                 let left = names(disk.as_ref(), Path::new("/"));
                 assert_eq!(left, before, "{operation:?} after {after}");
+                for seed in 0..8 {
+                    let crashed = memory.crashed(&mut platform::SeededRng::new(seed));
+                    crate::bootstrap::has_log(&crashed, &config()).expect("no database alone");
+                }
                 failures += 1;
             }
         }

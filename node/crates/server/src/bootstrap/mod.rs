@@ -6,8 +6,8 @@
 //! ```text
 //! new      computed IDs      ┐
 //! join     IDs of the cluster┴▶ directories ▶ WAL (metadata, first entries) ▶ database
-//! restart  version of the database ▶ snapshot records of the WAL ▶ rename a received database, if necessary
-//!          ▶ WAL after the last snapshot ▶ database ▶ index ▶ members, corrected by the log
+//! restart  version of the database ▶ snapshot records of the WAL ▶ WAL after the last snapshot
+//!          ▶ rename a received database, if necessary ▶ database ▶ index ▶ members, corrected by the log
 //! ```
 //!
 //! This module uses no sockets, and threads only for a large database.

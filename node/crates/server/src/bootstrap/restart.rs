@@ -25,13 +25,11 @@ pub(super) fn restart(
     config: &Config,
     may_be_removed: bool,
 ) -> Result<Bootstrapped, Error> {
-    refuse_newer(disk, &config.storage)?;
-    let records = wal::valid_snapshots(disk.as_ref(), &config.storage.wal_dir())?;
-    // The newest is not always the last one: etcd and earlier versions may write their own snapshot
-    // after they have received a newer one.
-    let last = records.into_iter().max_by_key(|record| record.index).unwrap_or_default();
+    let applied = refuse_newer(disk, &config.storage)?;
     let snap_dir = config.storage.snap_dir();
     let snapshotter = Snapshotter::new(disk.clone(), &snap_dir);
+    let has_database = |index| index <= applied || snapshotter.may_have_database(index);
+    let last = wal::start_snapshot(disk.as_ref(), &config.storage.wal_dir(), has_database)?;
     if exists(disk, &snap_dir)? {
         snapshotter.clean_up()?;
     } else if last.index == 0 {
@@ -39,10 +37,12 @@ pub(super) fn restart(
         platform::create_durable_dir(disk.as_ref(), &snap_dir)
             .map_err(Error::io("create", &snap_dir))?;
     }
-    adopt_received_database(disk, config, &snapshotter, last.index)?;
 
+    // The previous process may have ended between a write and its sync, so each file is synced before
+    // the other one comes to depend on it. Opening the log syncs the record of a received database.
     let (mut wal, mut on_disk) = Wal::open(disk.clone(), &config.storage.wal_dir(), last.clone())?;
     wal.set_unsafe_no_fsync(config.storage.unsafe_no_fsync);
+    adopt_received_database(disk, config, &snapshotter, last.index)?;
     let id = MemberId(on_disk.metadata.node_id);
     let cluster_id = on_disk.metadata.cluster_id;
     let (backend, mut writer, mut committer) = open_backend(disk, &config.storage)?;
@@ -117,6 +117,8 @@ pub(super) fn restart(
             db: config.storage.database_path(),
         });
     }
+    // A snapshot at the applied index needs no further commit.
+    committer.sync_last_commit()?;
     if members::store(&reconciled, &mut writer)? {
         // A snapshot may be due at once. It takes its members from the last commit, and replaces
         // the entries from which the corrections come.
@@ -195,7 +197,7 @@ fn unfinished_bootstrap(
 }
 
 /// Describes when a member was removed. It stopped soon afterwards, so the time of the last write
-/// to the database is about the time of the removal.
+/// to the database is about the time of the removal, or of a later start for its vote.
 fn removed_when(
     disk: &Arc<dyn Disk>,
     config: &Config,
@@ -225,11 +227,13 @@ mod tests {
     use crate::bootstrap::dirs::CreatedDirs;
     use crate::bootstrap::testing::{
         config, metadata, new_member, received_database, restart, save_snapshot, seed,
+        write_applied,
     };
     use crate::bootstrap::{Start, bootstrap};
     use crate::loops::snapshots::of_committed;
     use backend::{Backend, Bucket};
-    use testplatform::MemDisk;
+    use platform::SeededRng;
+    use testplatform::{Fault, FaultOperation, MemDisk};
     use wal::Metadata;
 
     #[test]
@@ -285,6 +289,109 @@ mod tests {
         let database = started.applier.backend().snapshot();
         let snapshot = of_committed(&database, started.cluster_id, started.id).expect("members");
         assert_eq!(snapshot.metadata, Some(metadata(50)));
+    }
+
+    const EIO: i32 = 5;
+
+    fn assert_starts_after_a_power_failure(memory: &MemDisk) {
+        for seed in 0..20 {
+            let disk: Arc<dyn Disk> = Arc::new(memory.crashed(&mut SeededRng::new(seed)));
+            restart(&disk).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        }
+    }
+
+    #[test]
+    fn a_snapshot_of_a_commit_that_the_last_process_did_not_sync_survives_a_power_failure() {
+        let memory = MemDisk::new();
+        let disk: Arc<dyn Disk> = Arc::new(memory.clone());
+        drop(new_member(&disk));
+        let (_, mut writer, mut committer) =
+            open_backend(&disk, &config().storage).expect("a database");
+        committer.commit().expect("a commit");
+        write_applied(&mut writer, 1);
+        // The second sync is that of the meta page.
+        let operation = FaultOperation::Sync;
+        memory.inject(Fault { operation, after: 1, forever: false, os_error: EIO });
+        committer.commit().expect_err("a failed sync");
+        memory.kill();
+
+        let mut bootstrapped = restart(&disk).expect("a start");
+        assert_eq!(bootstrapped.recovered.applied, 1);
+        save_snapshot(&mut bootstrapped, 1);
+        assert_starts_after_a_power_failure(&memory);
+    }
+
+    #[test]
+    fn a_received_database_is_not_installed_before_its_record_is_synced() {
+        for after in 0.. {
+            let memory = MemDisk::new();
+            let disk: Arc<dyn Disk> = Arc::new(memory.clone());
+            let mut bootstrapped = new_member(&disk);
+            received_database(&disk, &bootstrapped.snapshotter.database_path(50), 50);
+            bootstrapped.wal.set_unsafe_no_fsync(true);
+            save_snapshot(&mut bootstrapped, 50);
+            memory.kill();
+
+            let operation = FaultOperation::Sync;
+            memory.inject(Fault { operation, after, forever: true, os_error: EIO });
+            let started = restart(&disk);
+            memory.clear_faults();
+            assert_starts_after_a_power_failure(&memory);
+            if let Ok(started) = started {
+                assert_eq!(started.recovered.applied, 50);
+                break;
+            }
+        }
+    }
+
+    fn entries(indexes: std::ops::RangeInclusive<u64>) -> Vec<raftpb::Entry> {
+        let data = bytes::Bytes::from(vec![7; 700]);
+        let entry =
+            |index| raftpb::Entry { index, term: 1, data: data.clone(), ..Default::default() };
+        indexes.map(entry).collect()
+    }
+
+    #[test]
+    fn entries_whose_sync_has_failed_are_durable_after_a_restart() {
+        let memory = MemDisk::new();
+        let disk: Arc<dyn Disk> = Arc::new(memory.clone());
+        let mut wal = new_member(&disk).wal;
+        wal.set_unsafe_no_fsync(true);
+        wal.save(None, &entries(2..=50)).and_then(|_| wal.sync()).expect("a write");
+        // Not through the log, because the process ends before it can cut the entries off.
+        let path = config().storage.wal_dir().join("0000000000000000-0000000000000000.wal");
+        let segment = disk.open(&path, platform::OpenMode::ReadWrite).expect("a segment");
+        let operation = FaultOperation::Sync;
+        memory.inject(Fault { operation, after: 0, forever: false, os_error: EIO });
+        segment.sync_data().expect_err("a failed sync");
+        memory.kill();
+
+        assert_eq!(restart(&disk).expect("a start").recovered.entries.len(), 50);
+        for seed in 0..20 {
+            let disk: Arc<dyn Disk> = Arc::new(memory.crashed(&mut SeededRng::new(seed)));
+            assert_eq!(restart(&disk).expect("a start").recovered.entries.len(), 50);
+        }
+    }
+
+    #[test]
+    fn a_snapshot_whose_entries_arrived_instead_is_not_needed() {
+        let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
+        let mut bootstrapped = new_member(&disk);
+        received_database(&disk, &bootstrapped.snapshotter.database_path(50), 50);
+        let record =
+            wal::SnapshotRecord { index: 50, term: 1, conf_state: metadata(50).conf_state };
+        // The process ends between the record and the commit index.
+        bootstrapped.wal.save_snapshot(&record).expect("a record");
+        drop(bootstrapped);
+
+        let mut wal = restart(&disk).expect("a start").wal;
+        let hard_state = HardState { term: 1, vote: 0, commit: 55 };
+        wal.save(Some(&hard_state), &entries(2..=60)).expect("a write");
+        wal.close().expect("a sync");
+
+        let recovered = restart(&disk).expect("a start").recovered;
+        assert_eq!(recovered.snapshot_index, 0);
+        assert_eq!(recovered.entries[1..], entries(2..=60));
     }
 
     fn assert_database_behind(disk: &Arc<dyn Disk>) {

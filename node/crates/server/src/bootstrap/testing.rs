@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use backend::{Backend, Bucket};
+use backend::{Backend, Bucket, Writer};
 use membership::Membership;
 use platform::Disk;
 use raftpb::{ConfState, HardState, Snapshot, SnapshotMetadata};
@@ -58,13 +58,18 @@ pub(crate) fn save_snapshot(bootstrapped: &mut Bootstrapped, index: u64) {
 pub(crate) fn received_database(disk: &Arc<dyn Disk>, path: &Path, index: u64) {
     let (backend, mut writer, mut committer) =
         Backend::open(disk.clone(), path, backend::Options::default()).expect("a database");
+    write_applied(&mut writer, index);
+    committer.commit().expect("a commit");
+    assert_eq!(backend.committed_index(), index);
+}
+
+/// Writes the members and this applied index.
+pub(crate) fn write_applied(writer: &mut Writer, index: u64) {
     let conf_state = metadata(index).conf_state.expect("created above");
-    membership::store::save_conf_state(&mut writer, &conf_state);
+    membership::store::save_conf_state(writer, &conf_state);
     for member in seed(&config()).members() {
         let key = member.id.to_string();
         writer.put(Bucket::Members, key.as_bytes(), member.to_json().into());
     }
     writer.end_entry(index, 1);
-    committer.commit().expect("a commit");
-    assert_eq!(backend.committed_index(), index);
 }
