@@ -23,6 +23,8 @@ const ALARMING_LINES: &[&str] = &[
     "stale records",
     "two processes run as this member",
     "differs from the records",
+    // A successful repair would hide that the member has broken its own files.
+    "the database is damaged",
 ];
 
 /// Adds the first members, and starts them.

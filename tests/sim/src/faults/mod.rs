@@ -103,6 +103,7 @@ const FAULTS: &[Fault] = &[
     Fault::Scenario(Scenario::DeposedLeader),
     Fault::Scenario(Scenario::MissedChanges),
     Fault::Scenario(Scenario::OnlyPosts),
+    Fault::Scenario(Scenario::SecondCrash),
 ];
 
 /// Each takes a third of a run, so that a seed has at most one of them.

@@ -42,6 +42,9 @@ pub enum Scenario {
     /// The large packets of the leader are lost, so that its heartbeats arrive, but not its entries.
     /// It may restart before it has noticed that.
     OnlyHeartbeats,
+    /// A follower is killed while it writes, and restarts alone from files that it has not synced.
+    /// Then the power fails.
+    SecondCrash,
 }
 
 impl Scenario {
@@ -82,6 +85,7 @@ pub(super) async fn play(world: &Rc<World>, scenario: Scenario) {
         Scenario::HungLeader => hang_leader(world, leader, follower).await,
         Scenario::SickLeader => sicken(world, leader).await,
         Scenario::OnlyHeartbeats => only_heartbeats(world, leader, follower).await,
+        Scenario::SecondCrash => crash_twice(world, leader, follower).await,
     }
 }
 
@@ -169,6 +173,25 @@ async fn only_heartbeats(world: &Rc<World>, leader: MachineId, follower: Machine
         }
     };
     join(impose(world, vec![leader], effects.collect(), BEYOND_BOUND_US), meanwhile).await;
+}
+
+async fn crash_twice(world: &Rc<World>, leader: MachineId, follower: MachineId) {
+    clients::burst(world, Some(leader), 30, 1);
+    // Most of the time of a slow disk passes between a write and the end of its sync.
+    let sync_us = 300 * MILLISECOND_US;
+    let fault = DiskFault::Slow { ns: sync_us * 1000 };
+    let slow = Effect::Disk { machine: follower, prefix: world.pick(&[SNAP, SNAP, WAL]), fault };
+    impose(world, vec![follower], vec![slow], world.between(1..3 * sync_us)).await;
+    if !world.has_faults() {
+        return;
+    }
+    crashes::crash(world, follower, Crash::Kill, 0);
+    // New entries would make it sync everything.
+    let us = world.between(1..world.pick(&[30 * MILLISECOND_US, 3 * SECOND_US]));
+    isolate(world, follower, us).await;
+    if world.has_faults() {
+        crashes::crash(world, follower, Crash::PowerCut, 0);
+    }
 }
 
 /// Afterwards the follower needs old entries, or a snapshot.

@@ -67,8 +67,7 @@ impl Logs {
         if !unsynced.has(offset) && bytes.iter().all(|byte| *byte == 0) {
             return false;
         }
-        // A start copies a segment with a torn tail, and writes one again from its beginning if its
-        // sync has failed.
+        // A start copies a segment with a torn tail, and writes the last one again from its beginning.
         let is_repeated = path.ends_with(".wal") && unsynced.has(offset);
         let is_copy =
             path.ends_with(".broken") || (is_repeated && (offset == 0 || !log.is_damaged));
