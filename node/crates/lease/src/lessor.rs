@@ -31,6 +31,8 @@ pub struct Lessor {
 struct State {
     /// The term for which this lessor is primary, if it is.
     primary: Option<u64>,
+    /// Until this time, the previous leader may not have noticed its successor, and renew leases.
+    overlap_end: u64,
     leases: BTreeMap<LeaseId, Lease>,
     /// One entry per lease: the time at which its expiry is checked. Only on the primary.
     expiries: BTreeSet<(u64, LeaseId)>,
@@ -301,8 +303,7 @@ impl Lessor {
             if self.config.checkpoint_interval.is_some() && has_checkpoint {
                 return Ok(Renewal::ClearCheckpoint);
             }
-            // The full TTL, even if a checkpoint of another leader has less.
-            let expiry = expiry_after(now, 0, lease.ttl);
+            let expiry = lease.renewed_expiry(now, state.overlap_end);
             if expiry >= lease.scheduled {
                 lease.expiry.store(expiry, Ordering::Relaxed);
                 return Ok(Renewal::Renewed(lease.ttl));
@@ -317,7 +318,7 @@ impl Lessor {
             return Err(Error::NotPrimary);
         }
         let lease = state.leases.get_mut(&id).ok_or(Error::NotFound)?;
-        lease.set_expiry(id, expiry_after(now, 0, ttl), &mut state.expiries);
+        lease.set_expiry(id, lease.renewed_expiry(now, state.overlap_end), &mut state.expiries);
         Ok(Renewal::Renewed(ttl))
     }
 
@@ -415,6 +416,7 @@ impl Lessor {
         let mut guard = self.state.write();
         let state = &mut *guard;
         state.primary = Some(term);
+        state.overlap_end = now.saturating_add(extend);
         for (id, lease) in &mut state.leases {
             lease.refresh(*id, now, extend, &mut state.expiries);
             self.schedule_checkpoint(*id, lease, now, &mut state.checkpoints);
@@ -581,6 +583,14 @@ impl Lease {
 
     fn has_expired(&self, now: u64) -> bool {
         self.expiry.load(Ordering::Relaxed) <= now
+    }
+
+    /// The full TTL, even if a checkpoint of another leader has less. Of the extension at the election,
+    /// the part stays that covers a later renewal by the previous leader.
+    fn renewed_expiry(&self, now: u64, overlap_end: u64) -> u64 {
+        let expiry = self.expiry.load(Ordering::Relaxed);
+        let kept = expiry.min(expiry_after(overlap_end, 0, self.ttl));
+        kept.max(expiry_after(now, 0, self.ttl))
     }
 
     /// Extends the lease from `now`.

@@ -302,8 +302,22 @@ fn a_new_leader_spreads_the_expiries_of_many_leases() {
     // A renewal removes the additional time, and the lease then expires on time.
     let last = f.leases().pop().expect("many");
     assert!(f.remaining(last.0, seconds(0)) > Some(15));
-    assert_eq!(f.lessor.renew(last, seconds(0)), Ok(Renewal::Renewed(10)));
-    assert_eq!(f.lessor.expired(seconds(10), 9), [last]);
+    assert_eq!(f.lessor.renew(last, seconds(1)), Ok(Renewal::Renewed(10)));
+    assert!(f.lessor.expired(seconds(11), count).contains(&last));
+}
+
+#[test]
+fn a_renewal_keeps_the_time_that_the_previous_leader_may_still_promise() {
+    let mut f = fixture(CONFIG);
+    f.grant(1, 5, seconds(0)).expect("new");
+    f.lessor.promote(2, seconds(1), seconds(0));
+    f.grant(2, 5, seconds(0)).expect("new");
+    for id in [1, 2] {
+        assert_eq!(f.lessor.renew(LeaseId(id), millis(100)), Ok(Renewal::Renewed(5)));
+    }
+    assert_eq!(f.lessor.expired(millis(5100), 9), [LeaseId(2)], "it does not know this one");
+    assert!(f.lessor.expired(millis(5999), 9).is_empty());
+    assert_eq!(f.lessor.expired(seconds(6), 9), [LeaseId(1)]);
 }
 
 /// A lease in the naive model.
@@ -356,7 +370,7 @@ fn the_lessor_matches_a_naive_model() {
                         None => Err(Error::NotFound),
                         Some(lease) if lease.end <= Some(now) => Ok(Renewal::Expired),
                         Some(lease) => {
-                            lease.end = Some(now + seconds(lease.ttl as u64));
+                            lease.end = lease.end.max(Some(now + seconds(lease.ttl as u64)));
                             Ok(Renewal::Renewed(lease.ttl))
                         }
                     };

@@ -834,6 +834,20 @@ impl RaftNode {
         self.on_raft_change();
     }
 
+    /// Whether this member leads, but has had no message from a quorum for half an election timeout.
+    /// raft ends such a leadership only after up to two timeouts, although a transfer elects a
+    /// successor at once.
+    #[must_use]
+    pub fn may_be_deposed(&self) -> bool {
+        let raft = &self.raw.raft;
+        if raft.state != StateRole::Leader {
+            return false;
+        }
+        let since = self.now.saturating_sub(self.election_ticks / 2);
+        let recent = self.contacts.iter().filter(|(_, tick)| **tick >= since).map(|(id, _)| *id);
+        !raft.prs().has_quorum(&recent.chain([raft.id]).collect())
+    }
+
     /// Whether a peer has sent a message within an election timeout.
     fn is_connected(&self, id: u64) -> bool {
         self.contacts.get(&id).is_some_and(|tick| self.now - tick <= self.election_ticks)

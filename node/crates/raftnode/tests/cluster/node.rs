@@ -604,6 +604,20 @@ fn reads_fail_without_a_quorum() {
 }
 
 #[test]
+fn a_leader_without_a_quorum_has_doubts_before_it_steps_down() {
+    let mut cluster = three();
+    cluster.crash(3);
+    for _ in 0..30 {
+        cluster.tick(1, 1);
+        assert!(!cluster.node(1).raft.may_be_deposed());
+    }
+    cluster.crash(2);
+    cluster.tick(1, 6);
+    assert_eq!(cluster.leader(), Some(1));
+    assert!(cluster.node(1).raft.may_be_deposed());
+}
+
+#[test]
 fn a_single_voter_confirms_reads_immediately() {
     let mut cluster = Cluster::new(&[1], 1);
     cluster.elect(1);

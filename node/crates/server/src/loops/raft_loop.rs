@@ -193,6 +193,9 @@ impl RaftLoop {
     /// Adds ticks to the inputs, and does what is due once per tick.
     fn tick(&self, ticks: u32, inputs: &mut Inputs, kept: &mut Kept) {
         inputs.add_due_ticks(ticks);
+        if self.node.may_be_deposed() {
+            self.progress.doubt_leadership();
+        }
         self.progress.ticked();
         self.pinned.drop_expired();
         inputs.is_fit_to_lead =

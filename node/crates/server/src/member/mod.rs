@@ -403,22 +403,22 @@ impl Member {
         )
     }
 
-    /// Whether this member is still the leader: either the raft loop has ticked without a pause
-    /// since this was last confirmed, or a round of reads confirms it now. After a pause a tick
-    /// proves nothing, because another member may be the leader by then. A leader that was stuck on
-    /// its disk must not revoke leases (etcd `ensureLeadership`, issue 15247).
+    /// Whether this member is still the leader: either the raft loop has ticked without a pause, and in
+    /// contact with a quorum, since this was last confirmed, or a round of reads confirms it now.
+    /// A leader that was stuck on its disk must not revoke leases (etcd `ensureLeadership`, issue
+    /// 15247), and one that is cut off must not renew them for longer than its successor allows for.
     pub(crate) async fn ensure_leadership(&self, raft_client: &RaftClient) -> bool {
         if !self.progress.is_leader() {
             return false;
         }
-        let pauses = match self.progress.pauses() {
+        let doubts = match self.progress.doubts() {
             Ok(()) => return true,
-            Err(pauses) => pauses,
+            Err(doubts) => doubts,
         };
-        mark!("leader confirms its leadership after a pause");
+        mark!("leader confirms its leadership after a doubt");
         let leads = raft_client.linearizable_read().await.is_ok() && self.progress.is_leader();
         if leads {
-            self.progress.confirm_leadership(pauses);
+            self.progress.confirm_leadership(doubts);
         }
         leads
     }

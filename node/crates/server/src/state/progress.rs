@@ -44,9 +44,9 @@ pub struct RaftProgress {
     ticks: RwLock<Ticks>,
     /// A raft loop that has not ticked for this long is paused.
     pause_min: Duration,
-    pauses: AtomicU64,
-    /// The pauses after which this member was confirmed as the leader.
-    pauses_confirmed: AtomicU64,
+    doubts: AtomicU64,
+    /// The doubts after which this member was confirmed as the leader.
+    doubts_settled: AtomicU64,
     turns_since_status: AtomicU32,
     /// The number of [`EveryTurn`] guards.
     every_turn: AtomicU32,
@@ -90,8 +90,8 @@ impl RaftProgress {
             acknowledged_max: AtomicU64::new(applied),
             ticks: RwLock::default(),
             pause_min: PAUSE_TICKS * tick,
-            pauses: AtomicU64::new(0),
-            pauses_confirmed: AtomicU64::new(0),
+            doubts: AtomicU64::new(0),
+            doubts_settled: AtomicU64::new(0),
             turns_since_status: AtomicU32::new(0),
             every_turn: AtomicU32::new(0),
             overloaded: AtomicBool::new(false),
@@ -204,22 +204,28 @@ impl RaftProgress {
         })
     }
 
-    /// `Ok` if the raft loop has ticked without a pause since this member was last confirmed as the
-    /// leader. Otherwise the number of pauses, for [`RaftProgress::confirm_leadership`].
-    pub fn pauses(&self) -> Result<(), u64> {
+    /// `Ok` if the raft loop has ticked without a pause or another doubt since this member was last
+    /// confirmed as the leader. Otherwise the number of doubts, for
+    /// [`RaftProgress::confirm_leadership`].
+    pub fn doubts(&self) -> Result<(), u64> {
         let is_ticking = self.since_tick() < self.pause_min;
-        let pauses = self.pauses.load(Ordering::Relaxed);
-        if is_ticking && pauses == self.pauses_confirmed.load(Ordering::Relaxed) {
+        let doubts = self.doubts.load(Ordering::Relaxed);
+        if is_ticking && doubts == self.doubts_settled.load(Ordering::Relaxed) {
             Ok(())
         } else {
-            Err(pauses)
+            Err(doubts)
         }
     }
 
-    /// Records that a round of reads, which began after this many pauses, has confirmed this member
+    /// Records that another member may have become the leader unnoticed.
+    pub(crate) fn doubt_leadership(&self) {
+        self.doubts.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Records that a round of reads, which began after this many doubts, has confirmed this member
     /// as the leader.
-    pub(crate) fn confirm_leadership(&self, pauses: u64) {
-        self.pauses_confirmed.fetch_max(pauses, Ordering::Relaxed);
+    pub(crate) fn confirm_leadership(&self, doubts: u64) {
+        self.doubts_settled.fetch_max(doubts, Ordering::Relaxed);
     }
 
     fn since_tick(&self) -> Duration {
@@ -301,7 +307,7 @@ impl RaftProgress {
         let mut ticks = self.ticks.write();
         let now = self.started.elapsed();
         if let Some(pause) = now.checked_sub(ticks.last + self.pause_min) {
-            self.pauses.fetch_add(1, Ordering::Relaxed);
+            self.doubt_leadership();
             ticks.paused += pause;
         }
         ticks.last = now;
