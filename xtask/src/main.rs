@@ -45,6 +45,7 @@ mod site;
 mod speed;
 mod steps;
 mod suites;
+mod terminal;
 mod tidy;
 mod tools;
 mod upstream;

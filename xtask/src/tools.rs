@@ -14,7 +14,8 @@ use std::process::Command;
 use std::time::Instant;
 
 use crate::{
-    Result, detrand, gofail, install, module_copy, packaged, paths, releases, steps, upstream,
+    Result, detrand, gofail, install, module_copy, packaged, paths, releases, steps, terminal,
+    upstream,
 };
 
 /// Programs of one Go module that are built together.
@@ -234,13 +235,13 @@ const TOOLSETS: &[Toolset] = &[
             Program {
                 name: "etcd-common-test",
                 package: "go.etcd.io/etcd/tests/v3/common",
-                kind: Kind::Tests { tag: "e2e" },
+                kind: Kind::EndToEnd,
                 version: None,
             },
             Program {
                 name: "etcd-e2e-test",
                 package: "go.etcd.io/etcd/tests/v3/e2e",
-                kind: Kind::Tests { tag: "e2e" },
+                kind: Kind::EndToEnd,
                 version: None,
             },
         ],
@@ -254,7 +255,7 @@ const TOOLSETS: &[Toolset] = &[
         programs: &[Program {
             name: "etcd-robustness-test",
             package: "go.etcd.io/etcd/tests/v3/robustness",
-            kind: Kind::Tests { tag: "" },
+            kind: Kind::Tests,
             version: None,
         }],
     },
@@ -338,19 +339,19 @@ const TOOLSETS: &[Toolset] = &[
             Program {
                 name: "cilium-kvstore-test",
                 package: "github.com/cilium/cilium/pkg/kvstore",
-                kind: Kind::Tests { tag: "" },
+                kind: Kind::Tests,
                 version: None,
             },
             Program {
                 name: "cilium-store-test",
                 package: "github.com/cilium/cilium/pkg/kvstore/store",
-                kind: Kind::Tests { tag: "" },
+                kind: Kind::Tests,
                 version: None,
             },
             Program {
                 name: "cilium-allocator-test",
                 package: "github.com/cilium/cilium/pkg/kvstore/allocator",
-                kind: Kind::Tests { tag: "" },
+                kind: Kind::Tests,
                 version: None,
             },
         ],
@@ -364,7 +365,7 @@ const TOOLSETS: &[Toolset] = &[
         programs: &[Program {
             name: "vitess-test",
             package: "vitess.io/vitess/go/vt/topo/etcd2topo",
-            kind: Kind::Tests { tag: "" },
+            kind: Kind::Tests,
             version: None,
         }],
     },
@@ -605,13 +606,13 @@ const TOOLSETS: &[Toolset] = &[
             Program {
                 name: "kube-etcd3-test",
                 package: "k8s.io/apiserver/pkg/storage/etcd3",
-                kind: Kind::Tests { tag: "" },
+                kind: Kind::Tests,
                 version: None,
             },
             Program {
                 name: "kube-cacher-test",
                 package: "k8s.io/apiserver/pkg/storage/cacher",
-                kind: Kind::Tests { tag: "" },
+                kind: Kind::Tests,
                 version: None,
             },
         ],
@@ -626,31 +627,31 @@ const TOOLSETS: &[Toolset] = &[
             Program {
                 name: "kube-etcd-test",
                 package: "k8s.io/kubernetes/test/integration/etcd",
-                kind: Kind::Tests { tag: "" },
+                kind: Kind::Tests,
                 version: None,
             },
             Program {
                 name: "kube-apimachinery-test",
                 package: "k8s.io/kubernetes/test/integration/apimachinery",
-                kind: Kind::Tests { tag: "" },
+                kind: Kind::Tests,
                 version: None,
             },
             Program {
                 name: "kube-transformation-test",
                 package: "k8s.io/kubernetes/test/integration/controlplane/transformation",
-                kind: Kind::Tests { tag: "" },
+                kind: Kind::Tests,
                 version: None,
             },
             Program {
                 name: "kube-apiserver-test",
                 package: "k8s.io/kubernetes/test/integration/apiserver",
-                kind: Kind::Tests { tag: "" },
+                kind: Kind::Tests,
                 version: None,
             },
             Program {
                 name: "kube-migrator-test",
                 package: "k8s.io/kubernetes/test/integration/storageversionmigrator",
-                kind: Kind::Tests { tag: "" },
+                kind: Kind::Tests,
                 version: None,
             },
         ],
@@ -664,7 +665,7 @@ const TOOLSETS: &[Toolset] = &[
         programs: &[Program {
             name: "kube-correctness-test",
             package: "k8s.io/kubernetes/test/integration/apiserver/storage",
-            kind: Kind::Tests { tag: "" },
+            kind: Kind::Tests,
             version: None,
         }],
     },
@@ -674,8 +675,10 @@ const TOOLSETS: &[Toolset] = &[
 enum Kind {
     /// The program.
     Main,
-    /// A program that runs the tests with this build tag.
-    Tests { tag: &'static str },
+    /// A program that runs the tests.
+    Tests,
+    /// A program that runs tests of etcd which judge the output of its commands.
+    EndToEnd,
     /// A program that runs tests of etcd's suite `integration`, with processes as the members.
     Integration,
     /// etcd with its failpoints.
@@ -771,8 +774,8 @@ fn build(set: &Toolset, cache: &Path, go: &str) -> Result<PathBuf> {
             .args(match program.kind {
                 Kind::Main | Kind::Failpoints => vec!["build"],
                 // go vet would analyse all dependencies of foreign code.
-                Kind::Tests { tag } => vec!["test", "-c", "-vet=off", "-tags", tag],
-                Kind::Integration => vec!["test", "-c", "-vet=off"],
+                Kind::Tests | Kind::Integration => vec!["test", "-c", "-vet=off"],
+                Kind::EndToEnd => vec!["test", "-c", "-vet=off", "-tags", "e2e"],
             })
             .args(["-mod=readonly", "-trimpath", "-gcflags=all=-dwarf=false"])
             .arg(format!("-ldflags={}", set.link_flags))
@@ -818,7 +821,8 @@ fn build(set: &Toolset, cache: &Path, go: &str) -> Result<PathBuf> {
 fn change_sources(set: &Toolset, folder: &Path) -> Result<Option<PathBuf>> {
     let module = paths::workspace().join(set.module);
     match set.programs[0].kind {
-        Kind::Main | Kind::Tests { .. } => Ok(None),
+        Kind::Main | Kind::Tests => Ok(None),
+        Kind::EndToEnd => terminal::replace_reader(&module, folder).map(Some),
         Kind::Failpoints => gofail::enable(&module, folder).map(Some),
         Kind::Integration => {
             let copy = module_copy::create(&module, "go.etcd.io/etcd/tests/v3", folder)?;
@@ -863,6 +867,9 @@ fn key(set: &Toolset) -> Result<String> {
     parts.extend(set.programs.iter().map(|program| program.name.into()));
     if !set.link_flags.is_empty() {
         parts.push(set.link_flags.into());
+    }
+    if matches!(set.programs[0].kind, Kind::EndToEnd) {
+        parts.push(terminal::READER.into());
     }
     let hash = paths::fingerprint(parts.iter().map(Vec::as_slice));
     Ok(format!("{}-{hash:016x}-", set.name))
