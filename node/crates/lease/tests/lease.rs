@@ -302,8 +302,9 @@ fn a_new_leader_spreads_the_expiries_of_many_leases() {
     // A renewal removes the additional time, and the lease then expires on time.
     let last = f.leases().pop().expect("many");
     assert!(f.remaining(last.0, seconds(0)) > Some(15));
-    assert_eq!(f.lessor.renew(last, seconds(1)), Ok(Renewal::Renewed(10)));
-    assert!(f.lessor.expired(seconds(11), count).contains(&last));
+    assert_eq!(f.lessor.renew(last, millis(1001)), Ok(Renewal::Renewed(10)));
+    assert!(!f.lessor.expired(seconds(11), count).contains(&last));
+    assert_eq!(f.lessor.expired(millis(11_001), 9), [last]);
 }
 
 #[test]

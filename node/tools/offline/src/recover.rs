@@ -553,6 +553,26 @@ mod tests {
     }
 
     #[test]
+    fn a_snapshot_whose_entries_arrived_instead_is_not_needed() {
+        let disk = memory();
+        let paths = disk_of(&disk, "a", 3, 3);
+        let start = wal::SnapshotRecord::default();
+        let (mut wal, _) = Wal::open(disk.clone(), &paths.wal(), start).expect("a log");
+        let conf_state = Some(raftpb::ConfState::default());
+        wal.save_snapshot(&wal::SnapshotRecord { index: 7, term: 1, conf_state }).expect("saved");
+        let log: Vec<Entry> =
+            (4..=9).map(|index| Entry { term: 1, index, ..Entry::default() }).collect();
+        wal.save(Some(&HardState { term: 1, vote: 0, commit: 9 }), &log).expect("saved");
+        wal.close().expect("closed");
+
+        run(&disk, &options_for(&[&paths], id("a")), SPACE).expect("the log has all entries");
+        let after = survey(&disk, &paths).expect("a valid data directory");
+        assert_eq!(after.snapshot.index, 0);
+        assert_eq!(after.committed(), 11);
+        assert_eq!(after.members.len(), 1);
+    }
+
+    #[test]
     fn nothing_is_changed_without_space_for_the_copy() {
         let disk = memory();
         let paths = disk_of(&disk, "a", 9, 9);

@@ -194,7 +194,7 @@ fn install_database(disk: &Arc<dyn Disk>, config: &Config, received: &Path) -> R
 mod tests {
     use super::*;
     use crate::bootstrap::testing::{
-        config, metadata, new_member, received_database, restart, save_snapshot,
+        config, entries, metadata, new_member, received_database, restart, save_snapshot,
     };
     use crate::loops::wal_writer::{WalJob, WalWriter};
     use platform::SeededRng;
@@ -231,17 +231,6 @@ mod tests {
         let bootstrapped = restart(&disk).expect("a start");
         assert_eq!(bootstrapped.recovered.applied, 0);
         assert_eq!(bootstrapped.recovered.entries.len(), 1);
-    }
-
-    /// Entries that are larger than a sector.
-    fn entries(indexes: std::ops::RangeInclusive<u64>, term: u64) -> Vec<raftpb::Entry> {
-        let entry = |index| raftpb::Entry {
-            index,
-            term,
-            data: vec![7; 700].into(),
-            ..raftpb::Entry::default()
-        };
-        indexes.map(entry).collect()
     }
 
     /// Writes the database that a leader of term 2 sends at index 8, and two entries of the same

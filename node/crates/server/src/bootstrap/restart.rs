@@ -226,7 +226,7 @@ mod tests {
     use super::*;
     use crate::bootstrap::dirs::CreatedDirs;
     use crate::bootstrap::testing::{
-        config, metadata, new_member, received_database, restart, save_snapshot, seed,
+        config, entries, metadata, new_member, received_database, restart, save_snapshot, seed,
         write_applied,
     };
     use crate::bootstrap::{Start, bootstrap};
@@ -344,20 +344,13 @@ mod tests {
         }
     }
 
-    fn entries(indexes: std::ops::RangeInclusive<u64>) -> Vec<raftpb::Entry> {
-        let data = bytes::Bytes::from(vec![7; 700]);
-        let entry =
-            |index| raftpb::Entry { index, term: 1, data: data.clone(), ..Default::default() };
-        indexes.map(entry).collect()
-    }
-
     #[test]
     fn entries_whose_sync_has_failed_are_durable_after_a_restart() {
         let memory = MemDisk::new();
         let disk: Arc<dyn Disk> = Arc::new(memory.clone());
         let mut wal = new_member(&disk).wal;
         wal.set_unsafe_no_fsync(true);
-        wal.save(None, &entries(2..=50)).and_then(|_| wal.sync()).expect("a write");
+        wal.save(None, &entries(2..=50, 1)).and_then(|_| wal.sync()).expect("a write");
         // Not through the log, because the process ends before it can cut the entries off.
         let path = config().storage.wal_dir().join("0000000000000000-0000000000000000.wal");
         let segment = disk.open(&path, platform::OpenMode::ReadWrite).expect("a segment");
@@ -386,12 +379,12 @@ mod tests {
 
         let mut wal = restart(&disk).expect("a start").wal;
         let hard_state = HardState { term: 1, vote: 0, commit: 55 };
-        wal.save(Some(&hard_state), &entries(2..=60)).expect("a write");
+        wal.save(Some(&hard_state), &entries(2..=60, 1)).expect("a write");
         wal.close().expect("a sync");
 
         let recovered = restart(&disk).expect("a start").recovered;
         assert_eq!(recovered.snapshot_index, 0);
-        assert_eq!(recovered.entries[1..], entries(2..=60));
+        assert_eq!(recovered.entries[1..], entries(2..=60, 1));
     }
 
     fn assert_database_behind(disk: &Arc<dyn Disk>) {

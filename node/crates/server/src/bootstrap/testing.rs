@@ -1,12 +1,13 @@
 //! Fixtures for the tests of this crate: a cluster of one member, and its snapshots.
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use backend::{Backend, Bucket, Writer};
 use membership::Membership;
 use platform::Disk;
-use raftpb::{ConfState, HardState, Snapshot, SnapshotMetadata};
+use raftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use wal::SnapshotRecord;
 
 use crate::bootstrap::{Bootstrapped, Error, Start, bootstrap};
@@ -34,6 +35,12 @@ pub(crate) fn new_member(disk: &Arc<dyn Disk>) -> Bootstrapped {
 
 pub(crate) fn restart(disk: &Arc<dyn Disk>) -> Result<Bootstrapped, Error> {
     bootstrap(disk, &config(), Start::Restart)
+}
+
+/// Entries that are larger than a sector.
+pub(crate) fn entries(indexes: RangeInclusive<u64>, term: u64) -> Vec<Entry> {
+    let entry = |index| Entry { index, term, data: vec![7; 700].into(), ..Entry::default() };
+    indexes.map(entry).collect()
 }
 
 pub(crate) fn metadata(index: u64) -> SnapshotMetadata {

@@ -108,6 +108,16 @@ fn spawn<F: Future<Output = ()> + Send + 'static>(run: impl FnOnce(Timer) -> F) 
     Running { ended, _workers: workers, _runtime: runtime }
 }
 
+fn spawn_wal_writer(
+    wal: wal::Wal,
+    snapshotter: snap::Snapshotter,
+    inbox: &Arc<WalInbox>,
+    shared: &Shared,
+) -> Running {
+    let writer = WalWriter { wal, snapshotter, max_wals: 5, metrics: Arc::default() };
+    spawn(|timer| writer.run(inbox.clone(), shared.inbox.clone(), shared.lifecycle.clone(), timer))
+}
+
 fn until(what: &str, mut done: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !done() {
@@ -187,17 +197,7 @@ fn promise_02_raft_never_waits_for_the_applier() {
     let node = RaftNode::new(raftnode::Config::new(id, Box::new(SeededRng::new(1))), recovered)
         .expect("a log of one entry");
     let (wal, applier): (Arc<WalInbox>, Arc<ApplierInbox>) = Default::default();
-    let writer = WalWriter {
-        wal: bootstrapped.wal,
-        snapshotter: bootstrapped.snapshotter,
-        max_wals: 5,
-        metrics: Arc::default(),
-    };
-    let wal_thread = spawn({
-        let wal = wal.clone();
-        let shared = shared.clone();
-        move |timer| writer.run(wal, shared.inbox, shared.lifecycle, timer)
-    });
+    let wal_thread = spawn_wal_writer(bootstrapped.wal, bootstrapped.snapshotter, &wal, &shared);
     let mut raft = raft_loop(node, &shared, &wal, &applier, Box::new(NoPeers), Box::new(NoPeers));
     // No time passes: a leader that applies nothing for some election timeouts steps down.
     raft.tick = Duration::from_secs(3600);
@@ -682,17 +682,7 @@ fn promise_07_commits_continue_while_the_creation_of_a_snapshot_is_blocked() {
     let config = raftnode::Config::new(id, Box::new(SeededRng::new(1)));
     let node = RaftNode::new(config, recovered).expect("a log of one entry");
     let (wal, applier): (Arc<WalInbox>, Arc<ApplierInbox>) = Default::default();
-    let writer = WalWriter {
-        wal: bootstrapped.wal,
-        snapshotter: bootstrapped.snapshotter,
-        max_wals: 5,
-        metrics: Arc::default(),
-    };
-    let wal_thread = spawn({
-        let wal = wal.clone();
-        let shared = shared.clone();
-        move |timer| writer.run(wal, shared.inbox, shared.lifecycle, timer)
-    });
+    let wal_thread = spawn_wal_writer(bootstrapped.wal, bootstrapped.snapshotter, &wal, &shared);
     let (sent, messages) = mpsc::channel();
     let outbound = Box::new(Sent(sent));
     let background = Box::new(background);
@@ -942,4 +932,52 @@ fn a_snapshot_is_received_from_a_member_or_the_present_leader() {
     let mut inputs = Inputs::default();
     shared.inbox.take(&mut inputs);
     assert_eq!((inputs.messages.len(), inputs.posted.len()), (0, 1));
+}
+
+/// A doubt makes the renewals of leases wait for a quorum.
+#[test]
+fn a_leader_whose_peer_is_silent_doubts_its_leadership() {
+    const PEER: u64 = 7;
+    let Parts { bootstrapped, mut shared, .. } = parts();
+    let id = bootstrapped.id;
+    // With such ticks, a busy machine causes no pause, which would be a doubt too.
+    shared.progress = Arc::new(RaftProgress::new(id, Duration::from_secs(3600), 1, 0));
+    let recovered = Recovered {
+        conf_state: ConfState { voters: vec![id.0, PEER], ..ConfState::default() },
+        applied: 1,
+        ..bootstrapped.recovered
+    };
+    let config = raftnode::Config::new(id, Box::new(SeededRng::new(1)));
+    let node = RaftNode::new(config, recovered).expect("a log of one entry");
+    let wal: Arc<WalInbox> = Arc::default();
+    let wal_thread = spawn_wal_writer(bootstrapped.wal, bootstrapped.snapshotter, &wal, &shared);
+    let (sent, messages) = mpsc::channel();
+    let applier = Arc::default();
+    let raft = raft_loop(node, &shared, &wal, &applier, Box::new(Sent(sent)), Box::new(NoPeers));
+    let raft_thread = spawn(|timer| raft.run(timer));
+
+    messages.recv_timeout(Duration::from_secs(30)).expect("a campaign");
+    assert_eq!(shared.progress.doubts(), Ok(()));
+    until("a doubt", || {
+        for request in messages.try_iter() {
+            let response = match request.msg_type() {
+                MessageType::MsgPreVote => MessageType::MsgPreVoteResp,
+                MessageType::MsgVote => MessageType::MsgVoteResp,
+                _ => continue,
+            };
+            shared.inbox.messages(vec![Message {
+                msg_type: response.into(),
+                from: PEER,
+                to: id.0,
+                term: request.term,
+                ..Message::default()
+            }]);
+        }
+        shared.progress.doubts().is_err()
+    });
+
+    shared.inbox.stop();
+    raft_thread.join().expect("the raft loop did not panic");
+    wal.stop();
+    wal_thread.join().expect("the WAL writer did not panic");
 }
