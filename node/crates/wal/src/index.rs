@@ -82,6 +82,17 @@ impl Index {
         }
     }
 
+    /// Returns an offset in the last segment that is at or before the entry with this index.
+    pub(crate) fn tail_offset(&self, index: u64) -> u64 {
+        let mark = self.marks.iter().rfind(|mark| mark.index <= index);
+        match (mark, self.segments.back()) {
+            (Some(mark), Some((tail, _))) if mark.place.sequence == tail.sequence => {
+                mark.place.offset
+            }
+            _ => 0,
+        }
+    }
+
     /// Returns the part of the log to read for `from..to`. It ends at the first mark at or after
     /// `to`, or at an earlier one that lies more than `bytes_max` after the start.
     fn find(&self, from: u64, to: u64, bytes_max: u64) -> Option<Span> {

@@ -35,6 +35,7 @@
 //! that recovery has read.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -360,7 +361,7 @@ pub(crate) fn lock(segments: &[Segment]) -> Result<(), Error> {
 }
 
 /// Prepares the last segment for writing: clears everything after its last record to preallocated
-/// zeros.
+/// zeros. [`sync_tail`] must follow.
 ///
 /// Those bytes were never acknowledged, but they must be cleared durably before the next write. If
 /// a later power failure left half of a new record over half of an old one, no sector of it would
@@ -381,13 +382,19 @@ pub(crate) fn clear_after_tail(
             segment.file.allocate(tail.offset, segment.len - tail.offset).map_err(failed)?;
         }
     }
-    // The records just read may be only in the page cache, if the previous process ended between a
-    // write and its sync. If that sync has failed, the kernel has marked their pages as clean, and
-    // another one would succeed without writing them. Writing the same bytes marks them as dirty.
-    copy_bytes(segment, &*segment.file, tail.offset)
-        .and_then(|()| segment.file.sync_data())
-        .map_err(|source| Error::io("sync", &segment.path, source))?;
     Ok(repair)
+}
+
+/// Makes the last segment durable, of which the entries up to `durable` already are.
+///
+/// Its records may be only in the page cache, if the previous process ended between a write and its
+/// sync. If that sync has failed, the kernel has marked their pages as clean, and another one would
+/// succeed without writing them. Writing the same bytes marks them as dirty.
+pub(crate) fn sync_tail(tail: &Tail, durable: u64) -> Result<(), Error> {
+    let segment = tail.segments.last().expect("a log has a segment");
+    copy_bytes(segment, &*segment.file, tail.index.tail_offset(durable)..tail.offset)
+        .map_err(|source| Error::io("rewrite the end of", &segment.path, source))?;
+    segment.file.sync_data().map_err(|source| Error::io("sync", &segment.path, source))
 }
 
 fn copy_segment(
@@ -401,18 +408,18 @@ fn copy_segment(
     let failed = |source| Error::io("write", &copy, source);
     let target = disk.open(&copy, OpenMode::Create).map_err(failed)?;
     target.set_len(0).map_err(failed)?;
-    copy_bytes(segment, &*target, segment.len).map_err(failed)?;
+    copy_bytes(segment, &*target, 0..segment.len).map_err(failed)?;
     target.set_len(segment.len).map_err(failed)?;
     target.sync_all().map_err(failed)?;
     Ok(Repair { file: segment.path.clone(), offset, copy })
 }
 
-fn copy_bytes(segment: &Segment, target: &dyn DiskFile, len: u64) -> io::Result<()> {
+fn copy_bytes(segment: &Segment, target: &dyn DiskFile, range: Range<u64>) -> io::Result<()> {
     const COPY_BYTES: usize = 1 << 20;
     let mut buffer = vec![0; COPY_BYTES];
-    let mut done = 0;
-    while done < len {
-        let piece = &mut buffer[..(len - done).min(COPY_BYTES as u64) as usize];
+    let mut done = range.start;
+    while done < range.end {
+        let piece = &mut buffer[..(range.end - done).min(COPY_BYTES as u64) as usize];
         segment.file.read_exact_at(piece, done)?;
         // Zeros are not written, so that the copy stays a sparse file.
         if piece.iter().any(|&byte| byte != 0) {

@@ -160,10 +160,22 @@ impl Wal {
         dir: &Path,
         after: SnapshotRecord,
     ) -> Result<(Wal, Recovered), Error> {
+        Wal::open_durable_to(disk, dir, after, 0)
+    }
+
+    /// [`Wal::open`] for a caller that knows that the entries up to `durable` were synced. Only the
+    /// rest of the last segment is written again, which takes space on a copy-on-write file system.
+    pub fn open_durable_to(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        after: SnapshotRecord,
+        durable: u64,
+    ) -> Result<(Wal, Recovered), Error> {
         let segments = open::open_segments(&*disk, dir, after.index, OpenMode::ReadWrite)?;
         open::lock(&segments)?;
         let (mut recovered, tail) = open::replay(segments, dir, &after)?;
         recovered.repaired = open::clear_after_tail(&disk, dir, &tail)?;
+        open::sync_tail(&tail, durable)?;
         // The name of a segment may be only in the page cache, if the previous process ended
         // between the rename and the sync of the directory.
         sync_dir_and_parent(&*disk, dir)?;

@@ -20,7 +20,10 @@ static LEASE_CHECKPOINT_SECONDS: Limit = Limit::new("server::LEASE_CHECKPOINT_SE
 /// the other files have no version, and what is new in them would look like damage.
 ///
 /// Returns the applied index of the database, or 0 if it cannot be opened.
-pub(super) fn refuse_newer(disk: &Arc<dyn Disk>, config: &config::Storage) -> Result<u64, Error> {
+pub(super) fn check_version_and_read_applied(
+    disk: &Arc<dyn Disk>,
+    config: &config::Storage,
+) -> Result<u64, Error> {
     let db = config.database_path();
     if !exists(disk, &db)? {
         return Ok(0);

@@ -13,7 +13,9 @@ use snap::Snapshotter;
 use wal::Wal;
 
 use crate::bootstrap::bootstrapped::{Bootstrapped, Source};
-use crate::bootstrap::database::{apply_config, exists, open_backend, refuse_newer};
+use crate::bootstrap::database::{
+    apply_config, check_version_and_read_applied, exists, open_backend,
+};
 use crate::bootstrap::error::{Error, log_replacement, replacement};
 use crate::bootstrap::first_start::write_bootstrap;
 use crate::bootstrap::install_database::adopt_received_database;
@@ -25,7 +27,7 @@ pub(super) fn restart(
     config: &Config,
     may_be_removed: bool,
 ) -> Result<Bootstrapped, Error> {
-    let applied = refuse_newer(disk, &config.storage)?;
+    let applied = check_version_and_read_applied(disk, &config.storage)?;
     let snap_dir = config.storage.snap_dir();
     let snapshotter = Snapshotter::new(disk.clone(), &snap_dir);
     let has_database = |index| index <= applied || snapshotter.may_have_database(index);
@@ -40,7 +42,9 @@ pub(super) fn restart(
 
     // The previous process may have ended between a write and its sync, so each file is synced before
     // the other one comes to depend on it. Opening the log syncs the record of a received database.
-    let (mut wal, mut on_disk) = Wal::open(disk.clone(), &config.storage.wal_dir(), last.clone())?;
+    // An entry is applied only after its sync.
+    let (mut wal, mut on_disk) =
+        Wal::open_durable_to(disk.clone(), &config.storage.wal_dir(), last.clone(), applied)?;
     wal.set_unsafe_no_fsync(config.storage.unsafe_no_fsync);
     adopt_received_database(disk, config, &snapshotter, last.index)?;
     let id = MemberId(on_disk.metadata.node_id);
@@ -344,13 +348,36 @@ mod tests {
         }
     }
 
+    /// The log of a new member that has synced and applied this many entries.
+    fn log_after_applying(disk: &Arc<dyn Disk>, applied: u64) -> Wal {
+        let Bootstrapped { mut wal, mut applier, mut committer, .. } = new_member(disk);
+        wal.save(None, &entries(2..=applied, 1)).and_then(|_| wal.sync()).expect("a write");
+        write_applied(applier.writer(), applied);
+        committer.commit().expect("a commit");
+        wal
+    }
+
+    /// On a copy-on-write file system each write takes space.
+    #[test]
+    fn the_writes_of_a_restart_do_not_grow_with_the_applied_entries() {
+        let writes = |applied| {
+            let memory = MemDisk::new();
+            let disk: Arc<dyn Disk> = Arc::new(memory.clone());
+            drop(log_after_applying(&disk, applied));
+            let before = memory.stats().writes;
+            restart(&disk).expect("a start");
+            memory.stats().writes - before
+        };
+        assert_eq!(writes(5000), writes(5));
+    }
+
     #[test]
     fn entries_whose_sync_has_failed_are_durable_after_a_restart() {
         let memory = MemDisk::new();
         let disk: Arc<dyn Disk> = Arc::new(memory.clone());
-        let mut wal = new_member(&disk).wal;
+        let mut wal = log_after_applying(&disk, 250);
         wal.set_unsafe_no_fsync(true);
-        wal.save(None, &entries(2..=50, 1)).and_then(|_| wal.sync()).expect("a write");
+        wal.save(None, &entries(251..=500, 1)).and_then(|_| wal.sync()).expect("a write");
         // Not through the log, because the process ends before it can cut the entries off.
         let path = config().storage.wal_dir().join("0000000000000000-0000000000000000.wal");
         let segment = disk.open(&path, platform::OpenMode::ReadWrite).expect("a segment");
@@ -359,10 +386,10 @@ mod tests {
         segment.sync_data().expect_err("a failed sync");
         memory.kill();
 
-        assert_eq!(restart(&disk).expect("a start").recovered.entries.len(), 50);
+        assert_eq!(restart(&disk).expect("a start").recovered.entries.len(), 500);
         for seed in 0..20 {
             let disk: Arc<dyn Disk> = Arc::new(memory.crashed(&mut SeededRng::new(seed)));
-            assert_eq!(restart(&disk).expect("a start").recovered.entries.len(), 50);
+            assert_eq!(restart(&disk).expect("a start").recovered.entries.len(), 500);
         }
     }
 
