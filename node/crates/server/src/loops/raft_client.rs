@@ -71,11 +71,28 @@ struct Waiting {
     closed: bool,
 }
 
+type Reader = oneshot::Sender<Result<(), api::Error>>;
+
+/// What the readers of a round wait for. It is the lowest bit of the round's number.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Until {
+    /// This member has applied the index that the leader has confirmed.
+    Applied = 0,
+    /// A quorum has confirmed the leader.
+    Confirmed = 1,
+}
+
+impl Until {
+    pub(super) fn of_round(round: u64) -> Until {
+        if round & 1 == Until::Applied as u64 { Until::Applied } else { Until::Confirmed }
+    }
+}
+
 #[derive(Default)]
 struct Outbox {
     proposals: Vec<Proposal>,
-    /// The readers of the next round.
-    readers: Vec<oneshot::Sender<Result<(), api::Error>>>,
+    /// The readers of the next rounds, by [`Until`].
+    readers: [Vec<Reader>; 2],
     /// The same as in [`Waiting`].
     closed: bool,
 }
@@ -83,7 +100,7 @@ struct Outbox {
 struct ReadRound {
     tag: u64,
     deadline: Instant,
-    readers: Vec<oneshot::Sender<Result<(), api::Error>>>,
+    readers: Vec<Reader>,
 }
 
 #[derive(Default)]
@@ -291,13 +308,22 @@ impl RaftClient {
 
     /// Waits until this member has applied everything that was committed when the call was made.
     pub async fn linearizable_read(&self) -> Result<(), api::Error> {
+        self.read(Until::Applied).await
+    }
+
+    /// Waits until a quorum has confirmed the leader, however far the applier is behind.
+    pub(crate) async fn confirm_leader(&self) -> Result<(), api::Error> {
+        self.read(Until::Confirmed).await
+    }
+
+    async fn read(&self, until: Until) -> Result<(), api::Error> {
         let (sender, receiver) = oneshot::channel();
         {
             let mut out = self.out.lock();
             if out.closed {
                 return Err(api::Error::Stopped);
             }
-            out.readers.push(sender);
+            out.readers[until as usize].push(sender);
         }
         self.notify.notify_one();
         receiver.await.unwrap_or(Err(api::Error::Stopped))
@@ -353,8 +379,8 @@ impl RaftClient {
         // The outbox before the rounds: `flush` moves readers from the first to the second.
         let readers = std::mem::take(&mut self.out.lock().readers);
         let rounds = std::mem::take(&mut *self.rounds.lock());
-        for reader in readers.into_iter().chain(rounds.into_iter().flat_map(|round| round.readers))
-        {
+        let started = rounds.into_iter().map(|round| round.readers);
+        for reader in readers.into_iter().chain(started).flatten() {
             let _ = reader.send(Err(error.clone()));
         }
     }
@@ -374,19 +400,21 @@ impl RaftClient {
     fn flush(&self) {
         let mut out = self.out.lock();
         let proposals = std::mem::take(&mut out.proposals);
-        let readers = std::mem::take(&mut out.readers);
-        let read = (!readers.is_empty()).then(|| {
-            let tag = self.next_read.fetch_add(1, Ordering::Relaxed);
+        let reads = [Until::Applied, Until::Confirmed].map(|until| {
+            let readers = std::mem::take(&mut out.readers[until as usize]);
+            if readers.is_empty() {
+                return None;
+            }
+            let tag = self.next_read.fetch_add(2, Ordering::Relaxed) | until as u64;
             let deadline = Instant::now() + self.request_timeout;
-            let round = ReadRound { tag, deadline, readers };
-            self.rounds.lock().push_back(round);
-            (self.index, tag)
+            self.rounds.lock().push_back(ReadRound { tag, deadline, readers });
+            Some((self.index, tag))
         });
         // Held until here, so that `fail_all` finds each reader in one of the two lists.
         drop(out);
-        if read.is_some() || !proposals.is_empty() {
+        if reads.iter().any(Option::is_some) || !proposals.is_empty() {
             // This thread runs raft's turn and writes to the peers, unless another one is at it.
-            workers::run_here(|| self.inbox.submit(proposals, read));
+            workers::run_here(|| self.inbox.submit(proposals, reads.into_iter().flatten()));
         }
     }
 

@@ -24,12 +24,16 @@ pub(super) fn split_read_tag(tag: u64) -> (u8, u64) {
 }
 
 impl RaftInbox {
-    /// Adds the proposals of a raft client, and the number of its next read round with its index.
-    pub(crate) fn submit(&self, mut proposals: Vec<Proposal>, read: Option<(u8, u64)>) {
+    /// Adds the proposals of a raft client, and the numbers of its next read rounds with its index.
+    pub(crate) fn submit(
+        &self,
+        mut proposals: Vec<Proposal>,
+        reads: impl IntoIterator<Item = (u8, u64)>,
+    ) {
         self.change(|inputs| {
             inputs.proposals.append(&mut proposals);
-            let read = read.map(|(raft_client, round)| read_tag(raft_client, round));
-            inputs.reads.extend(read);
+            let tags = reads.into_iter().map(|(raft_client, round)| read_tag(raft_client, round));
+            inputs.reads.extend(tags);
         });
     }
 

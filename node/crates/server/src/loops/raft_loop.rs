@@ -25,7 +25,7 @@ use crate::log_window::LogWindow;
 use crate::loops::applier::inbox::{ApplierInbox, Job};
 use crate::loops::committer;
 use crate::loops::lifecycle::Lifecycle;
-use crate::loops::raft_client::RaftClients;
+use crate::loops::raft_client::{RaftClients, Until};
 use crate::loops::raft_inbox::{RaftInbox, split_read_tag};
 use crate::loops::snapshots::PinnedSnapshots;
 use crate::loops::wal_writer::{WalInbox, WalJob};
@@ -193,10 +193,7 @@ impl RaftLoop {
     /// Adds ticks to the inputs, and does what is due once per tick.
     fn tick(&self, ticks: u32, inputs: &mut Inputs, kept: &mut Kept) {
         inputs.add_due_ticks(ticks);
-        if self.node.may_be_deposed() {
-            self.progress.doubt_leadership();
-        }
-        self.progress.ticked();
+        self.progress.ticked(self.node.may_be_deposed());
         self.pinned.drop_expired();
         inputs.is_fit_to_lead =
             Some(self.committer.is_writable() && !self.health.is_slower_than_peers());
@@ -281,6 +278,7 @@ impl RaftLoop {
             let (raft_client, round) = split_read_tag(read.tag);
             let result = match read.result {
                 Ok(index) if index <= self.progress.applied() => Ok(()),
+                Ok(_) if Until::of_round(round) == Until::Confirmed => Ok(()),
                 Ok(index) => {
                     overflow.push_back(Job::Read { raft_client, round, index });
                     continue;

@@ -227,6 +227,14 @@ fn promise_02_raft_never_waits_for_the_applier() {
     assert_eq!(shared.progress.admit_proposal(), Err(api::Error::TooManyRequests));
     assert_eq!(shared.progress.admit_priority_proposal(), Ok(()));
 
+    // The confirmation for a lease does not wait for the applier either.
+    let raft_client = shared.raft_clients.all()[0].clone();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+    runtime.expect("a runtime").block_on(async {
+        tokio::spawn(raft_client.clone().run());
+        assert_eq!(raft_client.confirm_leader().await, Ok(()));
+    });
+
     // All entries are passed on once, in the order of the log.
     let mut jobs = VecDeque::new();
     let mut next = 2;

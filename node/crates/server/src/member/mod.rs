@@ -416,7 +416,10 @@ impl Member {
             Err(doubts) => doubts,
         };
         mark!("leader confirms its leadership after a doubt");
-        let leads = raft_client.linearizable_read().await.is_ok() && self.progress.is_leader();
+        // A lessor of an earlier term may not know what another leader has revoked since.
+        let leads = raft_client.confirm_leader().await.is_ok()
+            && self.progress.is_leader()
+            && self.state.get().lessor.primary_term() == Some(self.progress.term());
         if leads {
             self.progress.confirm_leadership(doubts);
         }

@@ -64,6 +64,8 @@ struct Ticks {
     last: Duration,
     /// The sum of all pauses before it.
     paused: Duration,
+    /// At that tick, this member led without messages from a quorum.
+    may_be_deposed: bool,
 }
 
 /// While it exists, the raft loop publishes its status after each turn.
@@ -217,11 +219,6 @@ impl RaftProgress {
         }
     }
 
-    /// Records that another member may have become the leader unnoticed.
-    pub(crate) fn doubt_leadership(&self) {
-        self.doubts.fetch_add(1, Ordering::Relaxed);
-    }
-
     /// Records that a round of reads, which began after this many doubts, has confirmed this member
     /// as the leader.
     pub(crate) fn confirm_leadership(&self, doubts: u64) {
@@ -237,7 +234,13 @@ impl RaftProgress {
     /// noticed yet. It never goes back.
     pub(crate) fn running_time(&self) -> Duration {
         let ticks = self.ticks.read();
-        self.started.elapsed().min(ticks.last + self.pause_min) - ticks.paused
+        self.started.elapsed().min(self.pause_start(&ticks)) - ticks.paused
+    }
+
+    /// When a pause begins unless another tick comes first. A leader without a quorum is paused too:
+    /// its renewals wait, and if the quorum returns in the same term, no election extends the leases.
+    fn pause_start(&self, ticks: &Ticks) -> Duration {
+        if ticks.may_be_deposed { ticks.last } else { ticks.last + self.pause_min }
     }
 
     /// Called by the applier before it sends the responses up to this index.
@@ -301,16 +304,16 @@ impl RaftProgress {
         tracing::info!(target: "raft", "raft.node: {} {change} at term {term}", self.id);
     }
 
-    /// Called by the raft loop at each tick.
-    pub(crate) fn ticked(&self) {
+    /// Called by the raft loop at each tick, with [`raftnode::RaftNode::may_be_deposed`].
+    pub(crate) fn ticked(&self, may_be_deposed: bool) {
         // Held while the pause is counted: a reader that sees this tick also sees the pause.
         let mut ticks = self.ticks.write();
         let now = self.started.elapsed();
-        if let Some(pause) = now.checked_sub(ticks.last + self.pause_min) {
-            self.doubt_leadership();
-            ticks.paused += pause;
+        if may_be_deposed || now >= ticks.last + self.pause_min {
+            self.doubts.fetch_add(1, Ordering::Relaxed);
         }
-        ticks.last = now;
+        let paused = ticks.paused + now.saturating_sub(self.pause_start(&ticks));
+        *ticks = Ticks { last: now, paused, may_be_deposed };
     }
 }
 
@@ -324,9 +327,28 @@ mod tests {
         let mut progress = RaftProgress::new(MemberId(1), tick, 1, 0);
         progress.started -= 4 * tick;
         assert_eq!(progress.running_time(), PAUSE_TICKS * tick, "before the next tick");
-        progress.ticked();
+        progress.ticked(false);
         progress.started -= tick;
         let after_pause = progress.running_time() - PAUSE_TICKS * tick;
         assert!((tick..2 * tick).contains(&after_pause), "{after_pause:?}");
+    }
+
+    #[test]
+    fn leases_do_not_age_while_their_renewals_wait_for_a_quorum() {
+        let tick = Duration::from_secs(10);
+        let mut progress = RaftProgress::new(MemberId(1), tick, 1, 0);
+        progress.ticked(true);
+        let stopped = progress.running_time();
+        for may_be_deposed in [true, false] {
+            progress.started -= tick;
+            assert_eq!(progress.running_time(), stopped);
+            progress.ticked(may_be_deposed);
+        }
+        progress.started -= tick;
+        let after_return = progress.running_time() - stopped;
+        assert!((tick..2 * tick).contains(&after_return), "{after_return:?}");
+
+        progress.confirm_leadership(progress.doubts().expect_err("messages confirm nothing"));
+        assert_eq!(progress.doubts(), Ok(()));
     }
 }

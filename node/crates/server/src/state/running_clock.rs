@@ -1,4 +1,4 @@
-//! The clock of leases and tokens, which stands still while the process does.
+//! The clock of leases and tokens. It stands still while the process does, or leads without a quorum.
 //!
 //! No client can renew a lease at a leader that is frozen. If the others were frozen too, it is still
 //! the leader afterwards, and would revoke every lease at once.
