@@ -347,6 +347,21 @@ fn a_leader_that_has_just_lost_its_quorum_reports_no_unknown_lease_as_expired() 
     assert_eq!(error.code(), Code::Unavailable, "{error}");
 }
 
+/// The first renewal under a leader waits until its member has caught up.
+#[test]
+fn a_renewal_whose_member_loses_its_leader_fails_with_no_leader() {
+    let spec = Spec { kinds: vec![Kind::Quorate; 2], flags: vec!["--auto-withdraw=false".into()] };
+    let Some((cluster, _)) = start(&spec) else {
+        return report_skipped_test("lost_leader", MISSING);
+    };
+    let lease = grant(&cluster.members[0], 300);
+    move_leader(&cluster, 1);
+    cluster.members[1].pause();
+    let renewed = renew(&cluster.members[0], lease);
+    cluster.members[1].resume();
+    assert_eq!(renewed.expect_err("there is no quorum").message(), "etcdserver: no leader");
+}
+
 /// With one member, no election extends the lease.
 #[test]
 fn a_pause_of_the_whole_cluster_does_not_count_against_a_lease() {

@@ -177,7 +177,11 @@ async fn renew(
         leader.map_err(|_| admission::no_leader(context))?;
     }
     if !lags {
-        member.catch_up(raft_client).await?;
+        member.catch_up(raft_client).await.map_err(|error| match error {
+            // The leader was lost during the wait.
+            api::Error::Timeout if member.progress.leader() == 0 => admission::no_leader(context),
+            error => error,
+        })?;
     }
     // As in etcd, the header is taken before the renewal.
     let header = context.header(member.state.get().mvcc.revision());
