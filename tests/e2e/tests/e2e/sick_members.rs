@@ -350,7 +350,7 @@ fn a_leader_that_has_just_lost_its_quorum_reports_no_unknown_lease_as_expired() 
 /// The first renewal under a leader waits until its member has caught up.
 #[test]
 fn a_renewal_whose_member_loses_its_leader_fails_with_no_leader() {
-    let spec = Spec { kinds: vec![Kind::Quorate; 2], flags: vec!["--auto-withdraw=false".into()] };
+    let spec = Spec::of(Kind::Quorate, 2).flag("--auto-withdraw=false");
     let Some((cluster, _)) = start(&spec) else {
         return report_skipped_test("lost_leader", MISSING);
     };

@@ -373,11 +373,16 @@ mod tests {
 
     #[test]
     fn entries_whose_sync_has_failed_are_durable_after_a_restart() {
+        assert_durable_after_a_failed_sync(|disk| new_member(disk).wal, 2);
+        assert_durable_after_a_failed_sync(|disk| log_after_applying(disk, 250), 251);
+    }
+
+    fn assert_durable_after_a_failed_sync(log: fn(&Arc<dyn Disk>) -> Wal, next_index: u64) {
         let memory = MemDisk::new();
         let disk: Arc<dyn Disk> = Arc::new(memory.clone());
-        let mut wal = log_after_applying(&disk, 250);
+        let mut wal = log(&disk);
         wal.set_unsafe_no_fsync(true);
-        wal.save(None, &entries(251..=500, 1)).and_then(|_| wal.sync()).expect("a write");
+        wal.save(None, &entries(next_index..=500, 1)).and_then(|_| wal.sync()).expect("a write");
         // Not through the log, because the process ends before it can cut the entries off.
         let path = config().storage.wal_dir().join("0000000000000000-0000000000000000.wal");
         let segment = disk.open(&path, platform::OpenMode::ReadWrite).expect("a segment");
