@@ -315,7 +315,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: true,
         member: Member::Test,
     },
-    // The time that a member needs to repair a database of 1 GB.
+    // The time that a member needs to repair a database of 1 GB, and alarms that wait for a repair.
     LongSuite {
         name: "self-repair",
         packages: &["e2e"],

@@ -24,6 +24,13 @@ const PAGE_BYTES: usize = 4096;
 /// The value of the key `marked`, by which the tests find its page.
 const WRITTEN: &str = "as it was written";
 
+/// The flags for each comparison of hashes by the leader.
+const CHECKS: [&[&str]; 3] = [
+    &["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=200ms"],
+    &["--corrupt-check-time=300ms"],
+    &["--scrub-interval=300ms"],
+];
+
 /// Three members with [`fill`], whose logs do not reach back to the first entry.
 fn start(test: &str, flags: &[&str]) -> Option<Cluster> {
     let spec = Spec::of(Kind::Quorate, 3).flag("--snapshot-count=5");
@@ -106,6 +113,14 @@ fn files(member: &Member) -> BTreeMap<PathBuf, Vec<u8>> {
     let entries = fs::read_dir(member.data_dir.join("member/snap")).expect("the directory");
     let paths = entries.map(|entry| entry.expect("an entry").path());
     paths.map(|path| (path.clone(), fs::read(path).expect("a file"))).collect()
+}
+
+fn until_alarm(member: &Member) {
+    eventually("the alarm", PATIENCE, || {
+        let alarms = member.etcdctl().run(&["alarm", "list"]);
+        let is_raised = String::from_utf8_lossy(&alarms.stdout).contains("CORRUPT");
+        is_raised.then_some(()).ok_or_else(|| format!("{alarms:?}"))
+    });
 }
 
 fn until_damage_is_reported(member: &Member) {
@@ -359,11 +374,46 @@ fn a_member_whose_hash_alone_differs_is_repaired_without_an_alarm() {
     alter_value(member, b'X');
     member.spawn();
     until_repaired(member, &member.etcdctl());
+    assert_no_alarm(&cluster);
     all.ok(&["put", "key", "value"]);
+}
+
+fn assert_no_alarm(cluster: &Cluster) {
     for member in &cluster.members {
         let log = fs::read_to_string(member.log_path()).expect("the log");
         assert!(!log.contains("raising alarm"), "{log}");
     }
+}
+
+/// Two of three members run, and the leader has found that their hashes differ. Also returns the
+/// positions of the follower that is wrong, and of the one that is down.
+fn start_without_third_hash(test: &str, check: &[&str]) -> Option<(Cluster, usize, usize)> {
+    let mut cluster = start(test, &[&["--repair-diverged"], check].concat())?;
+    let leader = cluster.leader();
+    let diverged = (leader + 1) % 3;
+    let absent = (leader + 2) % 3;
+    cluster.members[absent].terminate();
+    alter_value(&cluster.members[diverged], b'X');
+    cluster.members[leader].etcdctl().ok(&["compact", "5"]);
+    until_logged(&cluster.members[leader], "found data inconsistency");
+    Some((cluster, diverged, absent))
+}
+
+fn assert_repair_after_late_hash(test: &str, check: &[&str]) {
+    let Some((mut cluster, diverged, absent)) = start_without_third_hash(test, check) else {
+        return;
+    };
+    cluster.members[absent].start();
+    assert_no_alarm(&cluster);
+    let member = &mut cluster.members[diverged];
+    until_repaired(member, &member.etcdctl());
+    assert_no_alarm(&cluster);
+    cluster.etcdctl().ok(&["put", "key", "value"]);
+}
+
+#[test]
+fn the_alarm_waits_for_the_hash_that_completes_a_majority() {
+    assert_repair_after_late_hash("late_hash", CHECKS[0]);
 }
 
 #[test]
@@ -392,11 +442,7 @@ fn without_a_majority_of_equal_hashes_the_alarm_is_raised() {
     alter_value(&cluster.members[(leader + 1) % 3], b'X');
     alter_value(&cluster.members[(leader + 2) % 3], b'Y');
     cluster.members.iter().for_each(Member::resume);
-    eventually("the alarm", PATIENCE, || {
-        let alarms = cluster.etcdctl().run(&["alarm", "list"]);
-        let is_raised = String::from_utf8_lossy(&alarms.stdout).contains("CORRUPT");
-        is_raised.then_some(()).ok_or_else(|| format!("{alarms:?}"))
-    });
+    until_alarm(&cluster.members[leader]);
     assert!(cluster.members.iter().all(|member| !kept(member).exists()));
 }
 
