@@ -1,9 +1,12 @@
 //! The kernel's counters of a TCP connection.
 
 use std::os::fd::{AsRawFd as _, BorrowedFd};
+use std::time::Duration;
 
 /// Offsets in Linux's `struct tcp_info`, which only grows. libc has the fields of older versions only.
 const RETRANSMITS: usize = 2;
+const PROBES: usize = 3;
+const LAST_ACK_RECV: usize = 56;
 const TOTAL_RETRANS: usize = 100;
 const BYTES_ACKED: usize = 120;
 const DATA_SEGS_OUT: usize = 156;
@@ -21,6 +24,8 @@ pub struct TcpCounters {
     pub acknowledged_bytes: u64,
     /// Retransmission timeouts since the last acknowledgement.
     pub timeouts: u8,
+    /// The time since the last acknowledgement, if the kernel has asked for one repeatedly.
+    pub silence: Option<Duration>,
 }
 
 /// Reads `TCP_INFO`. `None` for another kind of socket, and before Linux 4.19.
@@ -37,11 +42,51 @@ pub fn tcp_counters(socket: BorrowedFd<'_>) -> Option<TcpCounters> {
         return None;
     }
     let counter = |offset: usize| info[offset..].first_chunk().copied().map(u32::from_ne_bytes);
+    // The probes of a receiver that does not read are far apart, and the last one may be on its way.
+    let is_silent = info[RETRANSMITS].max(info[PROBES]) > 1;
+    let since_acknowledgement = Duration::from_millis(counter(LAST_ACK_RECV)?.into());
     Some(TcpCounters {
         sent: counter(DATA_SEGS_OUT)?,
         resent: counter(TOTAL_RETRANS)?,
         duplicates: counter(DSACK_DUPS)?,
         acknowledged_bytes: u64::from_ne_bytes(*info[BYTES_ACKED..].first_chunk()?),
         timeouts: info[RETRANSMITS],
+        silence: is_silent.then_some(since_acknowledgement),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+    use std::net::{TcpListener, TcpStream};
+    use std::os::fd::AsFd as _;
+    use std::time::Instant;
+
+    use socket2::{SockFilter, SockRef, TcpKeepalive};
+
+    use super::*;
+
+    #[test]
+    fn a_connection_is_silent_if_its_data_or_its_probes_are_lost() {
+        const SECOND: Duration = Duration::from_secs(1);
+        for data in ["lost", ""] {
+            let began = Instant::now();
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let sender = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let (receiver, _) = listener.accept().unwrap();
+            let silence = || tcp_counters(sender.as_fd()).unwrap().silence;
+            assert_eq!(silence(), None);
+
+            let drop_all = SockFilter::new(libc::BPF_RET as u16, 0, 0, 0);
+            SockRef::from(&receiver).attach_filter(&[drop_all]).unwrap();
+            let probes = TcpKeepalive::new().with_time(SECOND).with_interval(SECOND);
+            SockRef::from(&sender).set_tcp_keepalive(&probes).unwrap();
+            (&sender).write_all(data.as_bytes()).unwrap();
+            while silence() < Some(SECOND / 2) {
+                assert!(began.elapsed() < 30 * SECOND, "not silent after {data:?}");
+                std::thread::sleep(SECOND / 50);
+            }
+            assert!(silence() < Some(began.elapsed() + SECOND));
+        }
+    }
 }

@@ -45,6 +45,8 @@ pub struct Config {
     pub tls: tls::Connector,
     /// Asks the kernel for the retransmission timeouts of a connection since its last acknowledgement.
     pub retransmissions: fn(BorrowedFd<'_>) -> Option<u8>,
+    /// Asks the kernel for how long a connection has left retransmissions or probes unanswered.
+    pub silence: fn(BorrowedFd<'_>) -> Option<Duration>,
     pub timeouts: Timeouts,
     pub limits: Limits,
 }
@@ -61,6 +63,7 @@ impl Config {
             process: 0,
             tls: tls::Connector::default(),
             retransmissions: |_| None,
+            silence: |_| None,
             timeouts: Timeouts::default(),
             limits: Limits::default(),
         }

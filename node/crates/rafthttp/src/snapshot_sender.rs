@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::caller::Caller;
 use crate::client::{data_frame, read_whole};
 use crate::codec::put_sized;
-use crate::config::Timeouts;
+use crate::config::{Config, Timeouts};
 use crate::error::Error;
 use crate::peer::Peer;
 use crate::peer_status::check_post;
@@ -216,6 +216,9 @@ pub(crate) async fn post(
     let outcome = tokio::select! {
         outcome = exchange => outcome,
         waited = stall => Err(Error::Timeout { url: url.with(path), waited }),
+        waited = silent(&caller.config, &socket) => {
+            Err(Error::Timeout { url: url.with(path), waited })
+        }
     };
     // An error of the reader is the cause of the broken connection.
     match (outcome, progress.lock().failed.take()) {
@@ -284,6 +287,20 @@ async fn stalled(
             return limit;
         }
         tokio::time::sleep_until(deadline.min(Instant::now() + stuck_after / 10)).await;
+    }
+}
+
+/// Returns when even the kernel of the receiver has not responded for so long that the receiver has
+/// given up. A shorter `TCP_USER_TIMEOUT` would also end a transfer that waits for the receiver's disk.
+async fn silent(config: &Config, socket: &OnceLock<OwnedFd>) -> Duration {
+    let Timeouts { snapshot_stall, read, write, .. } = config.timeouts;
+    let limit = (snapshot_stall / 2).max(read).max(write);
+    loop {
+        tokio::time::sleep(snapshot_stall / 30).await;
+        if socket.get().and_then(|socket| (config.silence)(socket.as_fd())) >= Some(limit) {
+            mark!("connection of a snapshot is silent");
+            return limit;
+        }
     }
 }
 

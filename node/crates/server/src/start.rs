@@ -488,6 +488,7 @@ fn start_transport(
     let cluster_id = ClusterId(members.cluster_id());
     let mut config = rafthttp::Config::new(id, cluster_id, cluster.advertise_peer_urls.clone());
     config.retransmissions = |socket| Some(platform::tcp_counters(socket)?.timeouts);
+    config.silence = |socket| platform::tcp_counters(socket)?.silence;
     config.timeouts = transport.timeouts(raft);
     config.tls = transport.peer_tls.clone();
     let state = shared.state.clone();

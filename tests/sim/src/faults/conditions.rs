@@ -9,8 +9,7 @@ use crate::{FAULTS_TO_US, SECOND_US};
 /// The pipe of a log that nobody reads takes at most this much more.
 const PIPE_BYTES: u64 = 4 << 10;
 
-/// A leader waits 30 seconds for a silent connection with a snapshot, which is longer than the bound
-/// of liveness.
+/// A leader waits this long for a silent connection with a snapshot.
 const SILENCE_US: u64 = 15 * SECOND_US;
 
 /// Lets effects last for this time, but not beyond the end of the faults.

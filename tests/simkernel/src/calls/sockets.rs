@@ -15,6 +15,8 @@ const ADDRESS_BYTES: u32 = 16;
 
 /// Offsets in a `tcp_info`. Its other fields are zero.
 const RETRANSMITS: usize = 2;
+const PROBES: usize = 3;
+const LAST_ACK_RECV: usize = 56;
 const BYTES_ACKED: usize = 120;
 
 impl Kernel {
@@ -147,6 +149,10 @@ impl Kernel {
             let counters = self.network.counters(socket);
             let mut info = vec![0; BYTES_ACKED];
             info[RETRANSMITS] = counters.retransmits;
+            let (heard_at, probes) = self.network.silence_of(socket);
+            info[PROBES] = probes as u8;
+            let silent_ms = (self.now - heard_at.max(counters.acknowledged_at)) / MILLISECOND;
+            info[LAST_ACK_RECV..][..4].copy_from_slice(&(silent_ms as u32).to_ne_bytes());
             info.extend(counters.acknowledged_bytes.to_ne_bytes());
             info.resize(call.memory.u32(len) as usize, 0);
             call.memory.write(value, &info);

@@ -41,6 +41,12 @@ impl Network {
         }
     }
 
+    /// When a socket has last received something, and the number of its unanswered probes.
+    pub(crate) fn silence_of(&self, id: SocketId) -> (u64, u64) {
+        let keepalive = &self.sockets[id].keepalive;
+        (keepalive.heard_at, keepalive.unanswered)
+    }
+
     /// Sends a probe if one is due.
     pub(crate) fn probe(&mut self, id: SocketId, now: u64) {
         let socket = &mut self.sockets[id];

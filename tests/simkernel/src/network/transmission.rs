@@ -33,6 +33,7 @@ pub(super) struct Retries {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Counters {
     pub acknowledged_bytes: u64,
+    pub acknowledged_at: u64,
     /// Failed attempts since a packet has last arrived.
     pub retransmits: u8,
 }
@@ -144,6 +145,7 @@ impl Network {
             let sender = &mut self.sockets[id ^ 1];
             sender.outgoing_bytes -= bytes.len();
             sender.retries.counters.acknowledged_bytes += bytes.len() as u64;
+            sender.retries.counters.acknowledged_at = now;
         }
         let socket = &mut self.sockets[id];
         socket.keepalive.heard_at = now;

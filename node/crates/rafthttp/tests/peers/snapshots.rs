@@ -127,6 +127,7 @@ fn a_snapshot_whose_packets_are_lost_is_reported_as_stuck_and_can_still_arrive()
     let a = Member::start_with(1, |config| {
         config.timeouts.snapshot_stall = std::time::Duration::from_millis(1500);
         config.retransmissions = |_| Some(5);
+        config.silence = |_| Some(std::time::Duration::from_millis(600));
     });
     let b = Member::start(2);
     a.add_peer(&b);
@@ -136,6 +137,20 @@ fn a_snapshot_whose_packets_are_lost_is_reported_as_stuck_and_can_still_arrive()
     eventually("it is stuck", || a.record.snapshots_stuck.load(Ordering::Relaxed) > 0);
     b.record.hold_saving.store(false, Ordering::Relaxed);
     assert_eq!(report(&a), [(b.id, true)]);
+}
+
+#[test]
+fn a_transfer_ends_when_its_connection_has_been_silent_for_15_seconds() {
+    let a = Member::start_with(1, |config| {
+        config.silence = |_| Some(std::time::Duration::from_secs(15));
+    });
+    let b = Member::start(2);
+    a.add_peer(&b);
+    b.add_peer(&a);
+    b.record.hold_saving.store(true, Ordering::Relaxed);
+    send(&a, b.id, 1 << 10, End::Whole);
+    assert_eq!(report(&a), [(b.id, false)]);
+    b.record.hold_saving.store(false, Ordering::Relaxed);
 }
 
 #[test]
