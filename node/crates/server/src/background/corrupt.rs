@@ -184,9 +184,11 @@ impl Member {
         while !self.lets_diverged_leave(&ids, evidence.ours.revision).await {
             let revision = evidence.ours.revision;
             let Some(pause) = pauses.next() else { return Some(ids) };
+            let differ: Vec<String> = evidence.differing().map(|id| id.to_string()).collect();
             tracing::warn!(
                 revision,
-                "found data inconsistency; waiting until a repair is possible"
+                differs_from = differ.join(", "),
+                "found data inconsistency; a repair needs a healthy majority with equal hashes, so start any member that is down, or the alarm CORRUPT follows"
             );
             tokio::time::sleep(pause).await;
             // A member that has restarted has no hash of a compaction, only of the current revision.
