@@ -11,6 +11,7 @@ use testkit::Kind;
 
 use super::data::Data;
 use super::tool::{Tool, spawn};
+use crate::cluster::STEP;
 use crate::control::program;
 use crate::world::whole;
 
@@ -18,6 +19,10 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Memory of a command for this data, however large the database is.
 const MEMORY_KIB_MAX: u64 = 100 << 10;
+
+/// The archiver reads and hashes all keys before its first head. This allows for a build without
+/// optimization that shares its cores with other tests.
+const READ_PER_MEGABYTE_MAX: Duration = Duration::from_millis(300);
 
 /// Runs a command and prints its figures. Returns its peak of anonymous memory in KiB.
 fn measure(name: &str, megabytes: f64, command: &mut Command) -> u64 {
@@ -88,7 +93,9 @@ fn a_large_database_is_saved_and_restored_in_little_memory() {
 
     let interval = (!whole()).then_some("--interval-ms=100");
     let _archiver = spawn(tool.command("archive").args(interval).stderr(Stdio::null()));
-    tool.until_archived();
+    let start = Instant::now();
+    tool.until_archived_within(STEP + READ_PER_MEGABYTE_MAX.mul_f64(size));
+    eprintln!("start of the archiver: {:.1?}", start.elapsed());
     let lag = with_puts("with the archiver", &tool, || {
         let sample = |_| {
             std::thread::sleep(SAMPLE_INTERVAL);

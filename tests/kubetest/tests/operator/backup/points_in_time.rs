@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use api::etcdserverpb::DeleteRangeRequest;
 use api::etcdserverpb::request_op::Request;
@@ -48,10 +49,14 @@ impl Tool {
 
     /// Waits until the present can be restored, and returns the head.
     pub(super) fn until_archived(&self) -> Value {
+        self.until_archived_within(STEP)
+    }
+
+    pub(super) fn until_archived_within(&self, timeout: Duration) -> Value {
         let now = Timestamp::now();
         let is_current =
             || self.head().filter(|(_, time)| *time > now).ok_or_else(|| self.archiver_log());
-        eventually("the archive", STEP, is_current).0
+        eventually("the archive", timeout, is_current).0
     }
 }
 
