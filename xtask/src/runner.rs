@@ -167,6 +167,7 @@ fn run_one(program: &TestProgram, settings: &Settings<'_>) -> Result<Outcome> {
     let mut child = Command::new(&program.file)
         .current_dir(&program.folder)
         .env("CARGO_MANIFEST_DIR", &program.folder)
+        .env("QUORATE_PRINT_PANICS", "1")
         .envs(settings.environment.iter().map(|(name, value)| (name, value)))
         .arg(format!("--test-threads={}", settings.threads.max(1)))
         .args(exactly(program, &names))

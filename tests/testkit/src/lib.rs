@@ -12,6 +12,7 @@ pub mod member;
 pub mod memory;
 pub mod metrics;
 pub mod pages;
+mod panics;
 pub mod pki;
 pub mod ports;
 pub mod process;

@@ -23,6 +23,8 @@ impl Process {
     /// Starts a command with the standard streams that it has.
     #[track_caller]
     pub fn spawn(command: &mut Command) -> Self {
+        // The harness has no setup, but all tests with real programs pass here.
+        crate::panics::print_at_once();
         match command.spawn() {
             Ok(child) => Self(child),
             Err(error) => panic!("cannot start {command:?}: {error}"),
