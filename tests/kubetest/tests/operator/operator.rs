@@ -225,7 +225,7 @@ impl Drop for Operator {
     }
 }
 
-fn program() -> PathBuf {
+pub(crate) fn program() -> PathBuf {
     if let Some(path) = std::env::var_os("QUORATE_OPERATOR_BIN") {
         return path.into();
     }

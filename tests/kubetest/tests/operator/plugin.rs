@@ -124,7 +124,7 @@ pub(crate) fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-fn plugin() -> PathBuf {
+pub(crate) fn plugin() -> PathBuf {
     if let Some(path) = std::env::var_os("QUORATE_PLUGIN_BIN") {
         return path.into();
     }

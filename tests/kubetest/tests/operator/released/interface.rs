@@ -249,8 +249,13 @@ fn add_outputs(found: &mut Names, cluster: &Cluster, host: &str) {
 
 fn run(command: &str, arguments: &[&str]) -> Output {
     let mut words = command.split(' ');
-    let mut command = Command::new(testkit::quorate().with_file_name(words.next().unwrap()));
-    command.env_clear().args(words).args(arguments).output().unwrap()
+    // In the long suites, only the member and `quorate-backup` are release builds.
+    let program = match words.next().unwrap() {
+        "quorate-operator" => crate::operator::program(),
+        "kubectl-quorate" => crate::plugin::plugin(),
+        name => testkit::quorate().with_file_name(name),
+    };
+    Command::new(program).env_clear().args(words).args(arguments).output().unwrap()
 }
 
 fn first_name(text: &str) -> &str {
