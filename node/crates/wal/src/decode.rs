@@ -9,7 +9,7 @@ use prost::Message;
 
 use crate::error::Error;
 use crate::names::SegmentName;
-use crate::record::{FRAME_HEADER_BYTES, Record, declared_size, frame_size, kind};
+use crate::record::{FRAME_HEADER_BYTES, Record, declared_size, fits_kind, frame_size, kind};
 
 /// The largest unit that a disk writes atomically, as etcd assumes it.
 const SECTOR_BYTES: u64 = 512;
@@ -75,6 +75,8 @@ pub(crate) struct Decoder {
     current: usize,
     offset: u64,
     crc: u32,
+    /// Whether the last record was the first of its segment.
+    expects_metadata: bool,
     buffer: Vec<u8>,
     /// Offset in the file at which the buffer begins.
     buffer_offset: u64,
@@ -82,7 +84,15 @@ pub(crate) struct Decoder {
 
 impl Decoder {
     pub(crate) fn new(segments: Vec<Segment>) -> Decoder {
-        Decoder { segments, current: 0, offset: 0, crc: 0, buffer: Vec::new(), buffer_offset: 0 }
+        Decoder {
+            segments,
+            current: 0,
+            offset: 0,
+            crc: 0,
+            expects_metadata: false,
+            buffer: Vec::new(),
+            buffer_offset: 0,
+        }
     }
 
     /// Starts at `place`, which is in the first segment.
@@ -135,9 +145,12 @@ impl Decoder {
                 "only {rest} bytes at the end of the file, and a frame header takes 8"
             ));
         }
-        let header = self.read(self.offset, FRAME_HEADER_BYTES as usize)?;
-        let length = u64::from_le_bytes(header.try_into().expect("eight bytes were read"));
+        let length = self.read_header()?;
         if length == 0 {
+            // A power failure can keep a sector and lose the one before it.
+            if !(self.offset + FRAME_HEADER_BYTES).is_multiple_of(SECTOR_BYTES) {
+                self.check_length()?;
+            }
             return Ok(None);
         }
         let (record_bytes, pad) = frame_size(length);
@@ -180,8 +193,67 @@ impl Decoder {
             }
             self.crc = crc;
         }
+        if !(record_bytes + pad).is_multiple_of(8) {
+            return Err(self.corrupt(
+                "a frame that ends at a multiple of 8 bytes".into(),
+                format!("{record_bytes} bytes with {pad} bytes of padding"),
+            ));
+        }
+        self.check_kind(kind, &data)?;
+        self.expects_metadata = self.offset == 0;
         self.offset = offset + record_bytes + pad;
         Ok(Some(Step::Record(Located { kind, data, place })))
+    }
+
+    /// The checksum does not cover the type of a record, so its position and its data must confirm it.
+    fn check_kind(&self, kind: i64, data: &Bytes) -> Result<(), Error> {
+        let (fits, expected) = if self.offset == 0 {
+            (kind == kind::CRC, "the checksum that begins a segment")
+        } else if self.expects_metadata {
+            (kind == kind::METADATA, "the metadata of a segment")
+        } else {
+            (fits_kind(kind, data), "an entry, a hard state or a snapshot with data of its type")
+        };
+        if fits {
+            return Ok(());
+        }
+        Err(self.corrupt(expected.into(), format!("a record of type {kind}")))
+    }
+
+    /// Fails if the current frame has a complete record of another length than its header says. The
+    /// checksum does not cover the header, and a damaged one can look like the end of the log or like
+    /// a torn write. Either would drop records that were synced.
+    fn check_length(&mut self) -> Result<(), Error> {
+        let start = self.offset + FRAME_HEADER_BYTES;
+        let rest = self.segment().len - start;
+        let declared = declared_size(self.read(start, rest.min(SECTOR_BYTES) as usize)?);
+        let Some(declared) = declared.filter(|declared| *declared <= rest) else { return Ok(()) };
+        let Ok(record) = Record::decode(self.read(start, declared as usize)?) else {
+            return Ok(());
+        };
+        if record.crc != Some(crc32c::crc32c_append(self.crc, &record.data.unwrap_or_default())) {
+            return Ok(());
+        }
+        // A running member may have written the frame after its header was read.
+        self.buffer.clear();
+        let (record_bytes, _) = frame_size(self.read_header()?);
+        if record_bytes == declared {
+            Ok(())
+        } else {
+            Err(self.wrong_length(declared, record_bytes))
+        }
+    }
+
+    fn wrong_length(&self, declared: u64, record_bytes: u64) -> Error {
+        self.corrupt(
+            format!("a frame for a record of {declared} bytes"),
+            format!("one for {record_bytes}"),
+        )
+    }
+
+    fn read_header(&mut self) -> Result<u64, Error> {
+        let header = self.read(self.offset, FRAME_HEADER_BYTES as usize)?;
+        Ok(u64::from_le_bytes(header.try_into().expect("eight bytes were read")))
     }
 
     /// Handles a frame that claims more bytes than the file has left. In the last segment the
@@ -194,18 +266,16 @@ impl Decoder {
         if let Some(declared) = declared_size(prefix)
             && declared != record_bytes
         {
-            return Err(self.corrupt(
-                format!("a frame for a record of {declared} bytes"),
-                format!("one for {record_bytes}"),
-            ));
+            return Err(self.wrong_length(declared, record_bytes));
         }
+        self.check_length()?;
         self.truncated(format!(
             "a record of {record_bytes} bytes with only {rest} bytes left in the file"
         ))
     }
 
     fn truncated(&self, found: String) -> Result<Option<Step>, Error> {
-        if self.is_last() {
+        if self.may_be_torn() {
             return Ok(Some(Step::Torn));
         }
         Err(self.corrupt("complete records, since another segment follows".into(), found))
@@ -214,12 +284,13 @@ impl Decoder {
     /// Handles a record that does not match its checksum: it is torn if one of its sectors was
     /// never written, otherwise the file is damaged.
     fn torn_or_corrupt(
-        &self,
+        &mut self,
         record: &[u8],
         expected: String,
         found: String,
     ) -> Result<Option<Step>, Error> {
-        if self.is_last() && has_zero_sector(record, self.offset + FRAME_HEADER_BYTES) {
+        if self.may_be_torn() && has_zero_sector(record, self.offset + FRAME_HEADER_BYTES) {
+            self.check_length()?;
             return Ok(Some(Step::Torn));
         }
         Err(self.corrupt(expected, found))
@@ -227,6 +298,11 @@ impl Decoder {
 
     pub(crate) fn corrupt(&self, expected: String, found: String) -> Error {
         Error::Corrupt { file: self.segment().path.clone(), offset: self.offset, expected, found }
+    }
+
+    /// A segment gets its name after its first records are durable.
+    fn may_be_torn(&self) -> bool {
+        self.is_last() && self.offset > 0
     }
 
     fn is_last(&self) -> bool {

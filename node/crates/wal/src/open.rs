@@ -26,7 +26,9 @@
 //! - it cannot be decoded or its checksum is wrong, and its part of some 512-byte sector is all
 //!   zeros.
 //!
-//! The segment is then copied to `.broken` and truncated before that frame. No record in the
+//! A complete record behind a wrong length is damaged, not torn.
+//!
+//! A torn segment is copied to `.broken` and truncated before that frame. No record in the
 //! removed part was acknowledged.
 //!
 //! When a log is opened for writing, everything after its last record is cleared to zeros, and the
@@ -269,12 +271,7 @@ pub(crate) fn replay(
                 }
                 last_index = last_index.max(snapshot.index);
             }
-            kind::CRC => {}
-            unknown => {
-                return Err(
-                    decoder.corrupt("a record of kind 1 to 5".into(), format!("kind {unknown}"))
-                );
-            }
+            _ => {}
         }
     };
     if !snapshot_seen {

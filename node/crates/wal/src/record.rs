@@ -85,6 +85,17 @@ struct SnapshotMessage {
     conf_state: Option<ConfState>,
 }
 
+/// The fields by which [`fits_kind`] distinguishes raftpb.Entry from raftpb.HardState.
+#[derive(Clone, PartialEq, Message)]
+struct EntryOrState {
+    #[prost(uint64, tag = "1")]
+    type_or_term: u64,
+    #[prost(uint64, tag = "2")]
+    term_or_vote: u64,
+    #[prost(bytes = "bytes", tag = "4")]
+    data: Bytes,
+}
+
 /// walpb.Record, for decoding; [`encode`] writes records without it.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Record {
@@ -202,6 +213,25 @@ fn encode_data(
         buffer.resize(buffer.len() + pad, 0);
     }
     buffer[start..start + FRAME_HEADER_BYTES as usize].copy_from_slice(&length.to_le_bytes());
+}
+
+/// Whether a record after the metadata can have this type and this data.
+///
+/// The types of an entry and of a hard state differ in one bit, and each decodes as the other: the
+/// term, vote and commit index are in the fields of an entry's type, term and index. But a hard state
+/// has no data and no vote in term 0, and the only entry without data is a normal one, of type 0.
+pub(crate) fn fits_kind(kind: i64, data: &Bytes) -> bool {
+    let fields = || EntryOrState::decode(data.clone());
+    match kind {
+        kind::ENTRY => {
+            fields().is_ok_and(|entry| !entry.data.is_empty() || entry.type_or_term == 0)
+        }
+        kind::STATE => fields().is_ok_and(|state| {
+            state.data.is_empty() && (state.type_or_term != 0 || state.term_or_vote == 0)
+        }),
+        kind::SNAPSHOT => SnapshotRecord::decode(data.clone()).is_ok(),
+        _ => false,
+    }
 }
 
 /// Splits the first eight bytes of a frame into the length of the record and the length of the

@@ -1,3 +1,4 @@
+mod bits;
 mod crash;
 
 use std::ops::Range;
