@@ -28,12 +28,14 @@ pub(super) fn membership(
     number_next: u64,
 ) -> Option<Membership> {
     let member_list = responses.member_list.as_ref()?;
+    // The list proves that there is a quorum. A member that is cut off from it knows no leader, and
+    // can have the same term or a higher one.
     let leader = responses
         .by_member
         .values()
+        .filter(|response| response.status.leader != 0)
         .max_by_key(|response| response.status.raft_term)
-        .map(|response| response.status.leader)
-        .filter(|leader| *leader != 0)?;
+        .map(|response| response.status.leader)?;
     let quota = responses
         .by_member
         .values()
@@ -101,4 +103,23 @@ fn numbers(
     });
     numbers.extend(known.flatten());
     numbers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::Fixture;
+
+    #[test]
+    fn a_member_that_is_cut_off_does_not_hide_the_quorum() {
+        let fixture = Fixture::settled_with(3);
+        for (name, terms_ahead) in [("a-1", 0), ("a-2", 0), ("a-1", 1)] {
+            let mut responses = fixture.responses();
+            let status = &mut responses.by_member.get_mut(name).expect("a member").status;
+            status.leader = 0;
+            status.raft_term += terms_ahead;
+            let found = membership(&fixture.objects, &responses, &HostTemplate::default(), 3);
+            assert_eq!(found.map(|membership| membership.leader), Some(MemberId(8)), "{name}");
+        }
+    }
 }
