@@ -56,6 +56,12 @@ impl<'a> Planner<'a> {
         if let Some(refused) = self.refuses_data_loss(Why::Hibernates) {
             return self.wait(refused);
         }
+        let is_down = self.facts.objects.iter().all(|object| object.pod == Pod::Absent);
+        let kind = self.facts.operation().map(|operation| &operation.kind);
+        if is_down && matches!(kind, Some(OperationKind::Bootstrap { .. })) {
+            // It would be overdue when the cluster wakes up. A new one continues with the same member.
+            return self.finish(Outcome::NotWanted);
+        }
         match self.for_each_member(|planner, object| planner.delete_pod(object, Why::Hibernates)) {
             Next::Act(action) => Next::Act(action),
             Next::Wait | Next::Idle => Next::Wait,
