@@ -28,7 +28,7 @@ impl<'a> Planner<'a> {
             return self.record_cluster_id();
         }
         if target.replicas == 0 {
-            return self.hibernate_before_bootstrap();
+            return self.hibernate_before_bootstrap(had_members);
         }
         self.overdue();
         if had_members {
@@ -52,13 +52,13 @@ impl<'a> Planner<'a> {
     }
 
     /// The cluster was set to hibernate before it had a quorum. Volumes and objects are kept.
-    fn hibernate_before_bootstrap(&mut self) -> Next {
+    fn hibernate_before_bootstrap(&mut self, had_members: bool) -> Next {
         if let Some(refused) = self.refuses_data_loss(Why::Hibernates) {
             return self.wait(refused);
         }
         let is_down = self.facts.objects.iter().all(|object| object.pod == Pod::Absent);
         let kind = self.facts.operation().map(|operation| &operation.kind);
-        if is_down && matches!(kind, Some(OperationKind::Bootstrap { .. })) {
+        if is_down && !had_members && matches!(kind, Some(OperationKind::Bootstrap { .. })) {
             // It would be overdue when the cluster wakes up. A new one continues with the same member.
             return self.finish(Outcome::NotWanted);
         }
