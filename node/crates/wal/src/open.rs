@@ -28,8 +28,9 @@
 //!
 //! A complete record behind a wrong length is damaged, not torn.
 //!
-//! A torn segment is copied to `.broken` and truncated before that frame. No record in the
-//! removed part was acknowledged.
+//! A torn segment is copied to `.broken` and truncated before that frame. After a torn write, no
+//! record in the removed part was acknowledged. But the format cannot distinguish that from damage to
+//! a record whose own data has a sector of zeros.
 //!
 //! When a log is opened for writing, everything after its last record is cleared to zeros, and the
 //! segment, its directory and the parent directory are synced before the first write. So a record
@@ -63,7 +64,7 @@ pub struct Recovered {
     /// `hard_state.commit`.
     pub entries: Vec<Entry>,
     /// The torn tail that was cut off, if there was one.
-    pub(crate) repaired: Option<Repair>,
+    pub repaired: Option<Repair>,
 }
 
 /// The repair of a torn tail: its last record was only partly written, and so never acknowledged.

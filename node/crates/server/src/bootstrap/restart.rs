@@ -45,6 +45,14 @@ pub(super) fn restart(
     // An entry is applied only after its sync.
     let (mut wal, mut on_disk) =
         Wal::open_durable_to(disk.clone(), &config.storage.wal_dir(), last.clone(), applied)?;
+    if let Some(repair) = &on_disk.repaired {
+        tracing::warn!(
+            path = %repair.file.display(),
+            offset = repair.offset,
+            copy = %repair.copy.display(),
+            "cut off the log at a torn record; unless the member crashed or its disk was full, check the disk"
+        );
+    }
     wal.set_unsafe_no_fsync(config.storage.unsafe_no_fsync);
     adopt_received_database(disk, config, &snapshotter, last.index)?;
     let id = MemberId(on_disk.metadata.node_id);
