@@ -39,6 +39,7 @@ mod qualify;
 mod reference;
 mod release;
 mod releases;
+mod robustness;
 mod runner;
 mod rustdoc;
 mod site;

@@ -8,6 +8,7 @@
 //! go.mod ──copy──▶ FOLDER/go.mod, replace MODULE => FOLDER/source ──▶ go build -modfile
 //! ```
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -18,6 +19,30 @@ pub(crate) struct ModuleCopy {
     pub(crate) source: PathBuf,
     /// The go.mod for `go build -modfile`.
     pub(crate) modfile: PathBuf,
+}
+
+impl ModuleCopy {
+    /// Replaces the only occurrence of `original` in a file, and appends the code that this needs.
+    pub(crate) fn replace(
+        &self,
+        file: &str,
+        original: &str,
+        replacement: &str,
+        appended: &str,
+    ) -> Result<()> {
+        let file = self.source.join(file);
+        let source = fs::read_to_string(&file)
+            .map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+        let found = source.matches(original).count();
+        if found != 1 {
+            return Err(format!(
+                "{} contains `{original}` {found} times, expected once; adapt that text in xtask/src to this version",
+                file.display()
+            ));
+        }
+        fs::write(&file, source.replace(original, replacement) + appended)
+            .map_err(|error| format!("cannot write {}: {error}", file.display()))
+    }
 }
 
 /// Copies the module `name` into `folder`, in the version that the go.mod in `pin` requires.

@@ -4,7 +4,6 @@
 //! Linux can return that error before it has delivered the last output, and a test then misses the
 //! message of etcdctl that it expects. A read that begins after the exit gets that output.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::{Result, module_copy};
@@ -30,18 +29,6 @@ func (r rereader) Read(buffer []byte) (int, error) {
 /// framework; `folder` receives the copies.
 pub(crate) fn replace_reader(module: &Path, folder: &Path) -> Result<PathBuf> {
     let copy = module_copy::create(module, MODULE, folder)?;
-    let file = copy.source.join(FILE);
-    let source = fs::read_to_string(&file)
-        .map_err(|error| format!("cannot read {}: {error}", file.display()))?;
-    let found = source.matches(ORIGINAL).count();
-    if found != 1 {
-        return Err(format!(
-            "{} contains `{ORIGINAL}` {found} times, expected once; adapt {} to this version of etcd",
-            file.display(),
-            file!()
-        ));
-    }
-    fs::write(&file, source.replace(ORIGINAL, REPLACEMENT) + READER)
-        .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+    copy.replace(FILE, ORIGINAL, REPLACEMENT, READER)?;
     Ok(copy.modfile)
 }

@@ -14,8 +14,8 @@ use std::process::Command;
 use std::time::Instant;
 
 use crate::{
-    Result, detrand, gofail, install, module_copy, packaged, paths, releases, steps, terminal,
-    upstream,
+    Result, detrand, gofail, install, module_copy, packaged, paths, releases, robustness, steps,
+    terminal, upstream,
 };
 
 /// Programs of one Go module that are built together.
@@ -255,7 +255,7 @@ const TOOLSETS: &[Toolset] = &[
         programs: &[Program {
             name: "etcd-robustness-test",
             package: "go.etcd.io/etcd/tests/v3/robustness",
-            kind: Kind::Tests,
+            kind: Kind::Robustness,
             version: None,
         }],
     },
@@ -679,6 +679,8 @@ enum Kind {
     Tests,
     /// A program that runs tests of etcd which judge the output of its commands.
     EndToEnd,
+    /// The program of etcd's suite `robustness`.
+    Robustness,
     /// A program that runs tests of etcd's suite `integration`, with processes as the members.
     Integration,
     /// etcd with its failpoints.
@@ -774,7 +776,9 @@ fn build(set: &Toolset, cache: &Path, go: &str) -> Result<PathBuf> {
             .args(match program.kind {
                 Kind::Main | Kind::Failpoints => vec!["build"],
                 // go vet would analyse all dependencies of foreign code.
-                Kind::Tests | Kind::Integration => vec!["test", "-c", "-vet=off"],
+                Kind::Tests | Kind::Robustness | Kind::Integration => {
+                    vec!["test", "-c", "-vet=off"]
+                }
                 Kind::EndToEnd => vec!["test", "-c", "-vet=off", "-tags", "e2e"],
             })
             .args(["-mod=readonly", "-trimpath", "-gcflags=all=-dwarf=false"])
@@ -823,6 +827,7 @@ fn change_sources(set: &Toolset, folder: &Path) -> Result<Option<PathBuf>> {
     match set.programs[0].kind {
         Kind::Main | Kind::Tests => Ok(None),
         Kind::EndToEnd => terminal::replace_reader(&module, folder).map(Some),
+        Kind::Robustness => robustness::wait_for_health(&module, folder).map(Some),
         Kind::Failpoints => gofail::enable(&module, folder).map(Some),
         Kind::Integration => {
             let copy = module_copy::create(&module, "go.etcd.io/etcd/tests/v3", folder)?;
@@ -868,8 +873,10 @@ fn key(set: &Toolset) -> Result<String> {
     if !set.link_flags.is_empty() {
         parts.push(set.link_flags.into());
     }
-    if matches!(set.programs[0].kind, Kind::EndToEnd) {
-        parts.push(terminal::READER.into());
+    match set.programs[0].kind {
+        Kind::EndToEnd => parts.push(terminal::READER.into()),
+        Kind::Robustness => parts.push(robustness::WAIT.into()),
+        _ => {}
     }
     let hash = paths::fingerprint(parts.iter().map(Vec::as_slice));
     Ok(format!("{}-{hash:016x}-", set.name))
