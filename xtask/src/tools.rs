@@ -827,7 +827,7 @@ fn change_sources(set: &Toolset, folder: &Path) -> Result<Option<PathBuf>> {
     match set.programs[0].kind {
         Kind::Main | Kind::Tests => Ok(None),
         Kind::EndToEnd => terminal::replace_reader(&module, folder).map(Some),
-        Kind::Robustness => robustness::wait_for_health(&module, folder).map(Some),
+        Kind::Robustness => robustness::adapt(&module, folder).map(Some),
         Kind::Failpoints => gofail::enable(&module, folder).map(Some),
         Kind::Integration => {
             let copy = module_copy::create(&module, "go.etcd.io/etcd/tests/v3", folder)?;
@@ -875,7 +875,7 @@ fn key(set: &Toolset) -> Result<String> {
     }
     match set.programs[0].kind {
         Kind::EndToEnd => parts.push(terminal::READER.into()),
-        Kind::Robustness => parts.push(robustness::WAIT.into()),
+        Kind::Robustness => parts.push(robustness::CHANGES.as_flattened().concat().into()),
         _ => {}
     }
     let hash = paths::fingerprint(parts.iter().map(Vec::as_slice));
