@@ -9,7 +9,9 @@ use prost::Message;
 
 use crate::error::Error;
 use crate::names::SegmentName;
-use crate::record::{FRAME_HEADER_BYTES, Record, declared_size, fits_kind, frame_size, kind};
+use crate::record::{
+    FRAME_HEADER_BYTES, Record, declared_size, fits_head, fits_kind, frame_size, kind,
+};
 
 /// The largest unit that a disk writes atomically, as etcd assumes it.
 const SECTOR_BYTES: u64 = 512;
@@ -207,9 +209,10 @@ impl Decoder {
 
     /// The checksum does not cover the type of a record, so its position and its data must confirm it.
     fn check_kind(&self, kind: i64, data: &Bytes) -> Result<(), Error> {
-        let (fits, expected) = if self.offset == 0 {
+        // A segment that was truncated to its beginning is continued without these two records.
+        let (fits, expected) = if self.offset == 0 && fits_head(data) {
             (kind == kind::CRC, "the checksum that begins a segment")
-        } else if self.expects_metadata {
+        } else if self.expects_metadata && (kind == kind::METADATA || fits_head(data)) {
             (kind == kind::METADATA, "the metadata of a segment")
         } else {
             (fits_kind(kind, data), "an entry, a hard state or a snapshot with data of its type")

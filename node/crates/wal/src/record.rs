@@ -215,6 +215,12 @@ fn encode_data(
     buffer[start..start + FRAME_HEADER_BYTES as usize].copy_from_slice(&length.to_le_bytes());
 }
 
+/// Whether this can be the data of one of the first two records of a segment: it has no fields but
+/// those of the metadata.
+pub(crate) fn fits_head(data: &Bytes) -> bool {
+    MetadataMessage::decode(data.clone()).is_ok_and(|message| message.encoded_len() == data.len())
+}
+
 /// Whether a record after the metadata can have this type and this data.
 ///
 /// The types of an entry and of a hard state differ in one bit, and each decodes as the other: the

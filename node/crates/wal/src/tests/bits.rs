@@ -62,3 +62,17 @@ fn a_hard_state_may_have_any_term() {
         assert_eq!(open(&log(term)).unwrap().1.hard_state.term, term);
     }
 }
+
+#[test]
+fn a_segment_that_was_continued_without_its_first_records_opens() {
+    for len in [0, 16] {
+        let disk = log(2);
+        let last = dir().join(segments(&disk).pop().unwrap());
+        disk.open(&last, OpenMode::ReadWrite).unwrap().set_len(len).unwrap();
+        let (mut wal, recovered) = open(&disk).unwrap();
+        let next = entry(recovered.entries.len() as u64 + 1, 3, b"");
+        wal.save(Some(&state(3, 0, 1)), std::slice::from_ref(&next)).unwrap();
+        wal.close().unwrap();
+        assert_eq!(open(&disk).unwrap().1.entries.last(), Some(&next));
+    }
+}
