@@ -281,7 +281,12 @@ impl Decoder {
         if self.may_be_torn() {
             return Ok(Some(Step::Torn));
         }
-        Err(self.corrupt("complete records, since another segment follows".into(), found))
+        let expected = if self.is_last() {
+            "a complete record at the start of a segment"
+        } else {
+            "complete records, since another segment follows"
+        };
+        Err(self.corrupt(expected.into(), found))
     }
 
     /// Handles a record that does not match its checksum: it is torn if one of its sectors was

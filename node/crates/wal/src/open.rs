@@ -19,7 +19,7 @@
 //!
 //! # Torn tail
 //!
-//! A record in the last segment is torn if
+//! A record in the last segment, other than its first, is torn if
 //!
 //! - the file ends within its frame, and the record's own fields do not contradict the length of
 //!   the frame; or

@@ -41,6 +41,7 @@ fn a_flipped_bit_is_an_error_or_changes_nothing() {
         let file = disk.open(&dir().join(&name), OpenMode::ReadWrite).unwrap();
         let mut bytes = vec![0; 2048];
         file.set_len(2048).unwrap();
+        assert_eq!(contents().as_ref(), Some(&expected), "the log is whole without a flipped bit");
         file.read_exact_at(&mut bytes, 0).unwrap();
         bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1);
         for (offset, byte) in (0..).zip(bytes) {
