@@ -13,6 +13,9 @@ use crate::world::{Ns, World};
 /// leader counts it as healthy, a promotion.
 pub(crate) const STEP: Duration = Duration::from_secs(60);
 
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(100);
+const POLL_PAUSE_MAX: Duration = Duration::from_secs(1);
+
 /// One cluster, in its own namespace.
 pub(crate) struct Cluster {
     pub ns: Ns,
@@ -150,11 +153,13 @@ impl Cluster {
     ) -> Value {
         let began = Instant::now();
         eventually(&format!("{description} of {}", self.ns.name), within, || {
+            let asked = Instant::now();
             let object = self.object();
             if holds(&object) {
                 return Ok(object);
             }
-            std::thread::sleep(Duration::from_millis(100));
+            // Waiting tests ask a slow API server less often, so that it has time for the operators.
+            std::thread::sleep((asked.elapsed() * 4).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX));
             // Only the last error is shown, and a summary costs the shared API server two lists.
             Err(if began.elapsed() < within { String::new() } else { self.summary(&object) })
         })

@@ -10,7 +10,11 @@
 //!
 //! It checks all objects ten times a second, from a cache that watches update. Failures that a test
 //! injects (processes, nodes, volumes, images, scheduling) last until the test removes them.
+//!
+//! Each namespace is checked by a task of its own. The start of a Pod takes several checks, and none
+//! of them may wait for the probes and API requests of all other tests.
 
+mod objects;
 mod status;
 mod tasks;
 mod tests;
@@ -33,7 +37,9 @@ use rustix::process::{Pid, kill_process};
 use serde_json::{Value, json};
 use testkit::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::task::JoinHandle;
 
+use self::objects::Objects;
 use self::status::{Report, Runs};
 use crate::control::kill_with_thread;
 use crate::member_proxy::MemberProxy;
@@ -332,25 +338,39 @@ impl Kubelet {
         );
         pods.wait_until_ready().await.expect("the watch continues");
         claims.wait_until_ready().await.expect("the watch continues");
+        let mut syncs = BTreeMap::<String, (Arc<Objects>, JoinHandle<()>)>::new();
         loop {
-            let claims = claims.state();
-            for claim in &claims {
-                if let Err(error) = self.bind_claim(&client, claim).await {
-                    eprintln!("fake kubelet: claim {}: {error}", claim.name_any());
-                }
+            syncs.retain(|_, (_, task)| !task.is_finished());
+            let namespaces = Objects::by_namespace(claims.state(), pods.state());
+            // A sync that still has a deleted Pod would start its process again.
+            let in_use = syncs.values().map(|(objects, _)| &**objects);
+            let uids = namespaces.values().chain(in_use).flat_map(Objects::uids).collect();
+            self.kill_orphans(&uids);
+            self.remove_volumes(&uids);
+            for (namespace, objects) in namespaces {
+                syncs.entry(namespace).or_insert_with(|| {
+                    let objects = Arc::new(objects);
+                    let sync = self.clone().sync_namespace(client.clone(), Arc::clone(&objects));
+                    (objects, tokio::spawn(sync))
+                });
             }
-            let pods = pods.state();
-            self.remove_volumes(&claims, &pods);
-            for pod in &pods {
-                match self.sync_pod(&client, pod, &claims).await {
-                    // The object has changed. The next check uses its new state.
-                    Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409 | 422) => {}
-                    Err(error) => eprintln!("fake kubelet: pod {}: {error}", pod.name_any()),
-                    Ok(()) => {}
-                }
-            }
-            self.kill_orphans(&pods);
             tokio::time::sleep(SYNC_INTERVAL).await;
+        }
+    }
+
+    async fn sync_namespace(self, client: Client, objects: Arc<Objects>) {
+        for claim in &objects.claims {
+            if let Err(error) = self.bind_claim(&client, claim).await {
+                eprintln!("fake kubelet: claim {}: {error}", claim.name_any());
+            }
+        }
+        for pod in &objects.pods {
+            match self.sync_pod(&client, pod, &objects.claims).await {
+                // The object has changed. The next check uses its new state.
+                Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409 | 422) => {}
+                Err(error) => eprintln!("fake kubelet: pod {}: {error}", pod.name_any()),
+                Ok(()) => {}
+            }
         }
     }
 
@@ -384,9 +404,7 @@ impl Kubelet {
     }
 
     /// Removes the directories of deleted claims and Pods.
-    fn remove_volumes(&self, claims: &[Arc<PersistentVolumeClaim>], pods: &[Arc<Pod>]) {
-        let mut current: BTreeSet<String> = claims.iter().filter_map(|claim| claim.uid()).collect();
-        current.extend(pods.iter().filter_map(|pod| pod.uid()));
+    fn remove_volumes(&self, current: &BTreeSet<String>) {
         let dir = self.with(|state| state.dir.join("volumes"));
         for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
             let uid = entry.file_name().to_string_lossy().into_owned();
@@ -741,8 +759,7 @@ impl Kubelet {
     }
 
     /// Kills processes whose Pods are deleted, except on nodes that do not report.
-    fn kill_orphans(&self, pods: &[Arc<Pod>]) {
-        let current: BTreeSet<String> = pods.iter().filter_map(|pod| pod.uid()).collect();
+    fn kill_orphans(&self, current: &BTreeSet<String>) {
         self.with(|state| {
             state.tasks.retain(|uid, _| current.contains(uid));
             state.init.retain(|uid, _| current.contains(uid));
