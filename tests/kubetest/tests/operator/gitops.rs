@@ -77,13 +77,16 @@ fn the_commands_of_the_gitops_page_work() {
 
 /// The API server of the tests has the CRDs already, so this installs a copy of the page's chart with
 /// another API group. Its kind has no short name and no category, which other tests use.
+///
+/// To validate an unknown kind, Helm has the API server build its whole OpenAPI v2 document, which
+/// takes a busy machine longer than Helm waits. The attempt that must fail is therefore not validated.
 fn assert_installs_without_crds(page: &Page) {
     let output = page.shell(
         r#"mkdir -p new/charts new-crds; cp shop/*.yaml new; cp -r charts/* new/charts
         cp shop/crds/quoratecluster.yaml new-crds
         sed -i -E 's/quorate[.]dev/new.example/; s/QuorateCluster/NewCluster/; s/quoratecluster/newcluster/
             /^    (shortNames:|categories:|- qc|- all|- quorate)$/d' new-crds/* new/charts/quorate/templates/*
-        helm install new ./new 2>&1 || mv new-crds new/crds
+        helm install new ./new --disable-openapi-validation 2>&1 || mv new-crds new/crds
         helm install new ./new
         helm uninstall new"#,
     );
