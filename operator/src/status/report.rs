@@ -38,8 +38,12 @@ pub(crate) async fn report(
         publish(scope, objects, event).await;
     }
     correct_order(scope, current, &old, &version).await;
-    // The deletion of a Pod also deletes what its status shows of the disk.
-    if loses_evidence(current) && !report_members(scope, current, PartialEq::ne).await? {
+    // The deletion of a Pod also deletes what its status shows of the disk. Other statuses
+    // follow the action: each new operator changes their times, so one that restarts often would
+    // never get past them.
+    if loses_evidence(current)
+        && !report_members(scope, current, |old, new| old.data_intact && !new.data_intact).await?
+    {
         return Ok(None);
     }
     Ok(Some(version))
@@ -77,4 +81,37 @@ fn loses_evidence(current: &Reconciliation) -> bool {
     let member = current.objects.member(name);
     let status = member.and_then(|member| member.status.as_ref());
     fails && status.is_some_and(|status| status.data_intact)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::fixtures::{Fixture, api_server, context, scope};
+
+    #[tokio::test]
+    async fn only_the_status_of_a_failing_member_precedes_the_deletion_of_its_pod() {
+        let mut fixture = Fixture::settled_with(3);
+        for member in &mut fixture.objects.members {
+            Arc::make_mut(member).status.as_mut().expect("a status").data_intact = true;
+        }
+        let mut current = fixture.plan(fixture.responses(), 1000);
+        current.plan.summary.members[1].data_intact = false;
+        current.plan.action = Some(planner::Action::DeletePod {
+            name: "a-1".to_owned(),
+            uid: "pod".to_owned(),
+            why: planner::Why::Removed,
+        });
+        let unchanged = current.objects.cluster.status.clone().expect("a status");
+        let (client, requests) = api_server(|_| None);
+
+        let version = report(&scope(&context(client)), &current, &unchanged, false).await;
+
+        assert!(version.expect("no error").is_some());
+        let requests = requests.take();
+        let lines: Vec<_> = requests.iter().map(|request| request.line()).collect();
+        assert_eq!(lines, ["PUT quoratemembers/a-1/status"]);
+        assert_eq!(requests[0].body["status"]["dataIntact"], false);
+    }
 }
