@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::Error;
 use api::etcdserverpb::request_op::Request as Op;
+use prost::Message as _;
 
 use crate::calls::{AuthChange, Call, Reply, Request, Response, is_transient};
 use crate::model::{Caller, Model, State};
@@ -70,6 +71,8 @@ impl Serializability {
             // A member loses tokens at a restart.
             (_, Err(Error::InvalidAuthToken)) if call.login.is_some() => return Ok(0),
             (request, Err(Error::NoSpace)) if may_be_full && !request.is_read() => return Ok(0),
+            // The property "rejections" checks that such a put is never executed.
+            (request, Err(error)) if is_refused_for_memory(request, error) => return Ok(0),
             // A member has applied a change of users or roles during the call, perhaps an old one.
             (_, Err(Error::AuthOldRevision)) if model.latest().users.has_changed() => {
                 return Ok(0);
@@ -134,6 +137,14 @@ impl Serializability {
         let login = call.login.as_ref();
         login.is_some_and(|login| state.users.rejects_token(&login.user, self.logins[&login.token]))
     }
+}
+
+/// While clients hold much memory, a large request may fail, but no small one
+/// (`docs/reference/limits.md`).
+fn is_refused_for_memory(request: &Request, error: &Error) -> bool {
+    const SMALL_BYTES_MAX: usize = 4096;
+    matches!(request, Request::Kv(Op::RequestPut(put)) if put.encoded_len() > SMALL_BYTES_MAX)
+        && matches!(error, Error::Refused(text) if text.starts_with("quorate: clients hold "))
 }
 
 /// A member rejects a request without permission before it enters the log.
