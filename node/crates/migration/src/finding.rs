@@ -128,6 +128,7 @@ codes! {
     DatabaseFragmented "database_fragmented" Note JOIN;
     V2Unchecked "v2_unchecked" Note BOTH;
     DiskUnchecked "disk_unchecked" Note BOTH;
+    MemoryUnchecked "memory_unchecked" Note BOTH;
 
     AuthUnknown "auth_unknown" Blocker BOTH;
     JwtKeyUnsupported "jwt_key_unsupported" Blocker BOTH;

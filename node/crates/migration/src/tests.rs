@@ -158,8 +158,9 @@ fn summary(report: &Report) -> String {
         (Verdict::Ready(method), _) => format!("{}:", method.as_str()),
         (verdict, _) => format!("{}:", verdict.as_str()),
     };
-    // Every visible command line has the first note, and every release of etcd the second.
-    let common = [Code::VariablesUnseen, Code::RequestsCanDiverge];
+    // Every visible command line has the first note, every release of etcd the second, and every
+    // cluster the third.
+    let common = [Code::VariablesUnseen, Code::RequestsCanDiverge, Code::MemoryUnchecked];
     for finding in report.findings.iter().filter(|finding| !common.contains(&finding.code)) {
         assert!(!finding.next_step.is_empty());
         text += &format!(" {}", finding.code.as_str());
@@ -328,6 +329,17 @@ fn a_method_has_only_its_own_findings() {
     observed.free(6_000_000_000);
     assert_eq!(outcome(&observed, Some(Method::InPlace)), "in-place:");
     assert_eq!(outcome(&observed, Some(Method::Join)), "not_yet: peer_untrusted@1 disk_small");
+}
+
+#[test]
+fn the_advised_memory_is_that_of_the_page_on_sizing() {
+    let page = include_str!("../../../../docs/start/sizing.md");
+    assert!(page.contains("**256 MiB plus the usual size of the database**"));
+    let mut observed = healthy(3);
+    observed.status(1).database_bytes = (1 << 30) + 1;
+    let findings = assess(&observed, None).findings;
+    let found = findings.iter().find(|finding| finding.code == Code::MemoryUnchecked);
+    assert_eq!(found.unwrap().next_step, "give each member 1281 MiB: 256 MiB plus the database");
 }
 
 #[test]

@@ -26,6 +26,7 @@ const IGNORED: &[&str] = &[
     "round_trip_high",
     "disk_small",
     "disk_unchecked",
+    "memory_unchecked",
     "peer_url_local",
     "variables_unseen",
     "requests_can_diverge",

@@ -1,4 +1,4 @@
-//! Rules for the data: its size against the quota and the disk, and keys of the v2 API.
+//! Rules for the data: its size against the quota, the disk and the memory, and keys of the v2 API.
 
 use crate::cluster::Cluster;
 use crate::finding::{Code, Findings, Method};
@@ -13,6 +13,8 @@ const QUOTA_PERCENT: u64 = 80;
 const LOG_BYTES: u64 = 500_000_000;
 /// What a member leaves free when it defragments by itself.
 const RESERVE_BYTES: u64 = 200_000_000;
+/// The memory that docs/start/sizing.md advises in addition to the size of the database.
+const MEMORY_BASE_BYTES: u64 = 256 << 20;
 /// Less unused space in a database does not prolong its transfer noticeably.
 const UNUSED_BYTES_MIN: u64 = 100_000_000;
 /// From this version on, etcd does not start with keys of the v2 API by default.
@@ -20,6 +22,7 @@ const WITHOUT_V2_MIN: Version = Version::new(3, 6, 0);
 
 pub(super) fn check(observed: &Observed, cluster: &Cluster, findings: &mut Findings) {
     room(observed, cluster, findings);
+    memory(cluster, findings);
     v2(cluster, findings);
 }
 
@@ -64,8 +67,7 @@ fn size(status: &Status, findings: &mut Findings) {
 
 /// A member that joins or has fallen behind receives a database, and a defragmentation writes one.
 fn disk(disk: &Disk, cluster: &Cluster, findings: &mut Findings) {
-    let sizes = cluster.statuses().map(|status| status.database_bytes);
-    let size = sizes.max().unwrap_or(0);
+    let size = largest_database_bytes(cluster);
     let quota = cluster.statuses().map(|status| status.quota_bytes).max();
     let quota = match quota.unwrap_or(0) {
         0 => QUOTA_BYTES_DEFAULT,
@@ -91,6 +93,21 @@ fn disk(disk: &Disk, cluster: &Cluster, findings: &mut Findings) {
         let message = format!("{free}, too little to defragment a database that fills its quota");
         findings.add(Code::DiskSmall, None, message, next_step);
     }
+}
+
+/// Only advice: the limit of a future member, such as that of its container, cannot be seen from here.
+fn memory(cluster: &Cluster, findings: &mut Findings) {
+    let advised = largest_database_bytes(cluster).saturating_add(MEMORY_BASE_BYTES);
+    findings.add(
+        Code::MemoryUnchecked,
+        None,
+        "the memory was not checked; reads wait for the disk if the database does not fit",
+        format!("give each member {} MiB: 256 MiB plus the database", advised.div_ceil(1 << 20)),
+    );
+}
+
+fn largest_database_bytes(cluster: &Cluster) -> u64 {
+    cluster.statuses().map(|status| status.database_bytes).max().unwrap_or(0)
 }
 
 fn v2(cluster: &Cluster, findings: &mut Findings) {

@@ -42,8 +42,15 @@ pub(super) fn render(report: &Report, observed: &Observed) -> String {
         "settings": (settings.to_string().len() <= SETTINGS_BYTES_MAX).then_some(settings),
     });
     // The operator compares the size with its volumes and the names with its Services, and starts no
-    // member with the command line of an old one.
-    let omitted = [Code::DiskUnchecked, Code::NamesEnd, Code::FlagRejected, Code::FlagWarning];
+    // member with the command line of an old one. Every cluster has the note on memory, so it would
+    // take the room of findings about this one.
+    let omitted = [
+        Code::DiskUnchecked,
+        Code::MemoryUnchecked,
+        Code::NamesEnd,
+        Code::FlagRejected,
+        Code::FlagWarning,
+    ];
     let findings = report.findings.iter().filter(|finding| !omitted.contains(&finding.code));
     let mut kept = Vec::new();
     for finding in findings {
