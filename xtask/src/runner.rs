@@ -24,6 +24,9 @@ use std::time::{Duration, Instant};
 use crate::build::{Part, TestProgram};
 use crate::{Result, steps};
 
+/// A program reports its progress at most this often, so the quick ones print only their outcome.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(120);
+
 /// How to run a set of programs.
 pub(crate) struct Settings<'a> {
     /// All programs are killed at this time. Their unfinished tests count neither as passed nor as
@@ -179,7 +182,7 @@ fn run_one(program: &TestProgram, settings: &Settings<'_>) -> Result<Outcome> {
 
     let output = Arc::new(Mutex::new(String::new()));
     let timings = Arc::new(Mutex::new(Timings::new(names, settings.threads.max(1))));
-    let readers = read_output(&mut child, start, &output, &timings);
+    let readers = read_output(&mut child, &outcome.program, start, &output, &timings);
     let status = loop {
         if let Some(status) = child
             .try_wait()
@@ -240,25 +243,30 @@ fn run_one(program: &TestProgram, settings: &Settings<'_>) -> Result<Outcome> {
 }
 
 /// Starts two threads that collect standard output and standard error. The first also records when
-/// tests end.
+/// tests end, and prints the progress.
 fn read_output(
     child: &mut Child,
+    program: &str,
     start: Instant,
     output: &Arc<Mutex<String>>,
     timings: &Arc<Mutex<Timings>>,
 ) -> Vec<thread::JoinHandle<()>> {
     let copy = |pipe: Box<dyn Read + Send>, timings: Option<Arc<Mutex<Timings>>>| {
         let output = Arc::clone(output);
+        let program = program.to_owned();
         thread::spawn(move || {
             let mut reader = BufReader::new(pipe);
             let mut line = Vec::new();
             while reader.read_until(b'\n', &mut line).is_ok_and(|bytes| bytes > 0) {
                 let text = String::from_utf8_lossy(&line);
                 if let Some(timings) = &timings {
-                    timings
+                    let progress = timings
                         .lock()
                         .expect("the reader threads do not panic")
                         .line(text.trim_end(), start.elapsed());
+                    if let Some(progress) = progress {
+                        println!("   {program}: {progress}");
+                    }
                 }
                 output.lock().expect("the reader threads do not panic").push_str(&text);
                 line.clear();
@@ -277,6 +285,8 @@ struct Timings {
     ended: Vec<Timed>,
     passed: usize,
     failed: usize,
+    /// When the last progress was reported.
+    reported: Duration,
 }
 
 impl Timings {
@@ -284,19 +294,22 @@ impl Timings {
         let mut waiting: VecDeque<String> = names.into();
         let first = threads.min(waiting.len());
         let running = waiting.drain(..first).map(|name| (name, Duration::ZERO)).collect();
-        Timings { waiting, running, ended: Vec::new(), passed: 0, failed: 0 }
+        Timings {
+            waiting,
+            running,
+            ended: Vec::new(),
+            passed: 0,
+            failed: 0,
+            reported: Duration::ZERO,
+        }
     }
 
-    fn line(&mut self, line: &str, now: Duration) {
-        let Some((name, verdict)) =
-            line.strip_prefix("test ").and_then(|rest| rest.split_once(" ... "))
-        else {
-            return;
-        };
+    /// Reads a line of the harness, and returns what to tell the user now. Some programs run for
+    /// hours, so a failure does not wait for their end.
+    fn line(&mut self, line: &str, now: Duration) -> Option<String> {
+        let (name, verdict) = line.strip_prefix("test ")?.split_once(" ... ")?;
         let name = name.trim_end_matches(" - should panic");
-        let Some(started) = self.running.remove(name) else {
-            return;
-        };
+        let started = self.running.remove(name)?;
         match verdict {
             "ok" => self.passed += 1,
             _ => self.failed += 1,
@@ -309,6 +322,21 @@ impl Timings {
         if let Some(next) = self.waiting.pop_front() {
             self.running.insert(next, now);
         }
+        if verdict == "FAILED" {
+            return Some(format!("{name} failed; its output follows when the program ends"));
+        }
+        self.progress(now)
+    }
+
+    /// `None` too soon after the last report, and at the end, when the outcome follows.
+    fn progress(&mut self, now: Duration) -> Option<String> {
+        let left = self.running.len() + self.waiting.len();
+        if left == 0 || now < self.reported + PROGRESS_INTERVAL {
+            return None;
+        }
+        self.reported = now;
+        let ended = self.ended.len();
+        Some(format!("{ended} of {} tests have ended after {} s", ended + left, now.as_secs()))
     }
 
     /// A running test that started more than `test_max` before `now`.
@@ -421,6 +449,22 @@ mod tests {
         assert_eq!(took(&all, "c"), (4, true), "c started when b ended");
         assert_eq!(took(&all, "d"), (1, true), "d started when a ended");
         assert_eq!((timings.passed, timings.failed), (1, 1));
+    }
+
+    #[test]
+    fn a_failure_is_reported_at_once_and_the_progress_at_intervals() {
+        let mut timings = Timings::new(["a", "b", "c", "d", "e"].map(str::to_owned).into(), 1);
+        assert_eq!(timings.line("test a ... ok", seconds(1)), None);
+        assert_eq!(
+            timings.line("test b ... FAILED", seconds(2)).as_deref(),
+            Some("b failed; its output follows when the program ends")
+        );
+        assert_eq!(
+            timings.line("test c ... ok", seconds(130)).as_deref(),
+            Some("3 of 5 tests have ended after 130 s")
+        );
+        assert_eq!(timings.line("test d ... ok", seconds(249)), None, "too soon after the last");
+        assert_eq!(timings.line("test e ... ok", seconds(900)), None, "the outcome follows");
     }
 
     #[test]
