@@ -77,6 +77,11 @@ impl Cluster {
         })
     }
 
+    /// `None` if no member has answered.
+    pub fn largest_database_bytes(&self) -> Option<u64> {
+        self.statuses().map(|status| status.database_bytes).max()
+    }
+
     /// The name of a member, or its ID if it has none.
     pub fn name(&self, id: MemberId) -> String {
         let member = self.members.iter().find(|member| member.listed.id == id);

@@ -339,7 +339,8 @@ fn the_advised_memory_is_that_of_the_page_on_sizing() {
     observed.status(1).database_bytes = (1 << 30) + 1;
     let findings = assess(&observed, None).findings;
     let found = findings.iter().find(|finding| finding.code == Code::MemoryUnchecked);
-    assert_eq!(found.unwrap().next_step, "give each member 1281 MiB: 256 MiB plus the database");
+    let advice = "give each member 1281 MiB: 256 plus 1025 for the database";
+    assert_eq!(found.unwrap().next_step, advice);
 }
 
 #[test]

@@ -14,7 +14,7 @@ const LOG_BYTES: u64 = 500_000_000;
 /// What a member leaves free when it defragments by itself.
 const RESERVE_BYTES: u64 = 200_000_000;
 /// The memory that docs/start/sizing.md advises in addition to the size of the database.
-const MEMORY_BASE_BYTES: u64 = 256 << 20;
+const MEMORY_BASE_MIB: u64 = 256;
 /// Less unused space in a database does not prolong its transfer noticeably.
 const UNUSED_BYTES_MIN: u64 = 100_000_000;
 /// From this version on, etcd does not start with keys of the v2 API by default.
@@ -67,7 +67,7 @@ fn size(status: &Status, findings: &mut Findings) {
 
 /// A member that joins or has fallen behind receives a database, and a defragmentation writes one.
 fn disk(disk: &Disk, cluster: &Cluster, findings: &mut Findings) {
-    let size = largest_database_bytes(cluster);
+    let size = cluster.largest_database_bytes().unwrap_or(0);
     let quota = cluster.statuses().map(|status| status.quota_bytes).max();
     let quota = match quota.unwrap_or(0) {
         0 => QUOTA_BYTES_DEFAULT,
@@ -97,17 +97,17 @@ fn disk(disk: &Disk, cluster: &Cluster, findings: &mut Findings) {
 
 /// Only advice: the limit of a future member, such as that of its container, cannot be seen from here.
 fn memory(cluster: &Cluster, findings: &mut Findings) {
-    let advised = largest_database_bytes(cluster).saturating_add(MEMORY_BASE_BYTES);
+    // In MiB, the unit of a container's limit.
+    let database = cluster.largest_database_bytes().unwrap_or(0).div_ceil(1 << 20);
+    let advised = MEMORY_BASE_MIB + database;
     findings.add(
         Code::MemoryUnchecked,
         None,
         "the memory was not checked; reads wait for the disk if the database does not fit",
-        format!("give each member {} MiB: 256 MiB plus the database", advised.div_ceil(1 << 20)),
+        format!(
+            "give each member {advised} MiB: {MEMORY_BASE_MIB} plus {database} for the database"
+        ),
     );
-}
-
-fn largest_database_bytes(cluster: &Cluster) -> u64 {
-    cluster.statuses().map(|status| status.database_bytes).max().unwrap_or(0)
 }
 
 fn v2(cluster: &Cluster, findings: &mut Findings) {

@@ -36,7 +36,7 @@ pub(super) fn render(report: &Report, observed: &Observed) -> String {
         "hasQuorate": members().any(migration::Member::runs_quorate),
         "hasAuth": login.is_some(),
         "hasJWT": token.map(|token| matches!(token, Token::Jwt { .. })),
-        "databaseBytes": statuses().map(|status| status.database_bytes).max(),
+        "databaseBytes": cluster.and_then(migration::Cluster::largest_database_bytes),
         "quotaBytes": statuses().map(|status| status.quota_bytes).max(),
         "hasClientTLS": ports.any(|port| port.tls.is_some()),
         "settings": (settings.to_string().len() <= SETTINGS_BYTES_MAX).then_some(settings),
