@@ -70,8 +70,7 @@ pub(super) fn migrate_from_etcd(test: &TestCluster) -> Result<String> {
 
     migrate(&["replace"])?;
     test.until_ready(3)?;
-    let pods = kubectl(&["get", "pods", "-l", "app=etcd", "-o", "name"])?;
-    ensure!(pods.is_empty(), "still there: {pods}");
+    until_source_is_stopped(test)?;
     kube.plugin(&["migrate", CLUSTER, "-n", NAMESPACE, "finish"])?;
     test.until_ready(3)?;
     until_served_by(test, CLUSTER)?;
@@ -101,6 +100,22 @@ fn until_served_by(test: &TestCluster, name: &str) -> Result<()> {
     until("further writes", TIMEOUT, || {
         let now = test.written()?.acknowledged;
         ensure!(now > before + 100, "{now} writes");
+        Ok(())
+    })
+}
+
+/// The operator removes a member when it no longer serves. Its Pod can last longer, because etcd
+/// waits for its open connections before it exits.
+fn until_source_is_stopped(test: &TestCluster) -> Result<()> {
+    let pods = test.kube.get(&["pods", "-n", NAMESPACE, "-l", "app=etcd"])?;
+    for pod in pods["items"].as_array().into_iter().flatten() {
+        let metadata = &pod["metadata"];
+        ensure!(!metadata["deletionTimestamp"].is_null(), "{} is not deleted", metadata["name"]);
+    }
+    until("end of the Pods of etcd", TIMEOUT, || {
+        let left =
+            test.kube.kubectl(&["get", "pods", "-n", NAMESPACE, "-l", "app=etcd", "-o", "name"])?;
+        ensure!(left.is_empty(), "still there: {left}");
         Ok(())
     })
 }
