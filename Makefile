@@ -108,7 +108,8 @@ test-profiles: need-rust need-go
 
 bench: need-rust tools
 	$(BUILD_RELEASE) --bin quorate
-	@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" exec $(TARGET)/release/quorate bench compare $(ARGS)
+	@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" exec $(TARGET)/release/quorate bench compare \
+		$(if $(filter all,$(QUORATE_TESTS)),--no-skip) $(ARGS)
 
 bench-size: need-rust tools
 	$(BUILD_RELEASE) --bin quorate

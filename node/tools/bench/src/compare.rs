@@ -60,6 +60,9 @@ pub(crate) struct Flags {
     /// Run only these rows, separated by commas; a memory target needs all rows of its cluster
     #[arg(long, value_name = "ROW", value_delimiter = ',', value_parser = row_names())]
     only: Vec<String>,
+    /// Fail if this machine cannot run a row, instead of skipping it
+    #[arg(long)]
+    no_skip: bool,
     /// etcd's executable [default: $QUORATE_TOOLS/etcd or target/tools/etcd]
     #[arg(long, value_name = "FILE")]
     etcd: Option<PathBuf>,
@@ -188,6 +191,7 @@ impl Settings {
             "{} does not exist; build it with `make tools` or specify another executable with --etcd",
             etcd.display()
         );
+        let may_skip = only.is_empty() && !flags.no_skip;
         let mut rows = Vec::new();
         let mut skipped = Vec::new();
         for row in chosen {
@@ -197,7 +201,7 @@ impl Settings {
             };
             match available {
                 Ok(()) => rows.push(row),
-                Err(error) if only.is_empty() => skipped.push(format!("{}: {error:#}", row.name)),
+                Err(error) if may_skip => skipped.push(format!("{}: {error:#}", row.name)),
                 Err(error) => bail!("cannot measure {}: {error:#}", row.name),
             }
         }

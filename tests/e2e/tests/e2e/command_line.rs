@@ -282,6 +282,18 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
 }
 
 #[test]
+fn a_benchmark_that_may_skip_no_row_fails_without_its_tools() {
+    let dir = tempfile::tempdir().expect("the directory can be created");
+    std::fs::write(dir.path().join("etcd"), "").expect("the directory is writable");
+    let words = ["bench", "compare", "--no-skip", "--dir=data"];
+    let output = run(&words, &[("QUORATE_TOOLS", ".")], dir.path());
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{stderr}");
+    assert!(stderr.contains("cannot measure ") && stderr.contains("`make tools`"), "{stderr}");
+    assert!(!dir.path().join("data").exists());
+}
+
+#[test]
 fn the_directory_of_a_v2_proxy_does_not_become_an_empty_member() {
     let Some(mut cluster) = Cluster::prepare(&Spec::of(Kind::Quorate, 1)) else {
         return report_skipped_test("v2_proxy", MISSING);
