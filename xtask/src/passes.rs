@@ -25,6 +25,11 @@ const ONLY_TEXT: &[&str] = &[
     "tests/README.md",
     "tests/requirements.md",
     "xtask/site/",
+    // These have the figures of the gate's own benchmarks, which must not invalidate their run.
+    "docs/performance.svg",
+    "docs/reference/large-databases.md",
+    "docs/reference/operator-performance.md",
+    "docs/reference/performance.md",
 ];
 
 const INTRODUCTION: &str = "\
@@ -201,6 +206,12 @@ mod tests {
             assert!(!is_code(file), "{file}");
         }
         assert!(is_code("docs/machines/standalone.md"));
+    }
+
+    #[test]
+    fn new_figures_keep_the_passes_that_measured_them() {
+        assert!(!is_code("docs/reference/performance.md"));
+        assert!(is_code("docs/reference/known-differences.md"));
     }
 
     #[test]
