@@ -136,11 +136,15 @@ impl<'a> Restorable<'a> {
         let is_whole = first >= archive.start_revision && gaps.clone().next().is_none();
         match point {
             RestorePoint::Revision(last) if gaps.any(|gap| gap.first_revision <= last) => Reach::No,
-            RestorePoint::Revision(last) if last > archive.revision => match self.is_live {
-                _ if archive.time.0 > requested => Reach::Future,
-                true => Reach::Pending,
-                false => Reach::No,
-            },
+            RestorePoint::Revision(last) if last > archive.revision => {
+                if archive.time.0 > requested {
+                    Reach::Future
+                } else if self.is_live {
+                    Reach::Pending
+                } else {
+                    Reach::No
+                }
+            }
             RestorePoint::Time(time) if time > archive.time.0 && !self.is_live => {
                 if time.duration_since(archive.time.0) > STATUS_LAG {
                     Reach::No
