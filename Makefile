@@ -57,6 +57,10 @@ BUILD_RELEASE = cargo build --release --package quorate --package quorate-backup
 # $(call need,PROGRAM,HOW TO INSTALL IT)
 need = @command -v $(1) >/dev/null 2>&1 || { echo "$(1) is not installed or not on PATH; install it: $(2)" >&2; exit 1; }
 
+# $(call need_tests,TEST PROGRAM,FILTER): cargo passes if a filter matches no test, and `make qualify` would record a pass.
+need_tests = @cargo test --workspace --test $(1) $(2) -- --list | grep ': test$$' >/dev/null || \
+	{ echo "found no test $(2) in the program $(1); correct the filter in the Makefile, or the build" >&2; exit 1; }
+
 help:
 	@sed -n 's/^#   //p' Makefile
 
@@ -97,6 +101,7 @@ simulate: need-rust
 
 chaos-membership: need-rust
 	cargo build --workspace --all-targets
+	$(call need_tests,robustness,walks::random_walks)
 	QUORATE_SEED_FIRST=$(or $(SEED),1) QUORATE_WALKS=$(or $(WALKS),200) QUORATE_WALK_STEPS=$(or $(STEPS),30) \
 	QUORATE_WALK_S=$(or $(TIME_S),200) QUORATE_WALKS_AT_ONCE=$(or $(AT_ONCE),2) \
 	cargo test --workspace --test robustness walks::random_walks -- --nocapture
@@ -104,6 +109,7 @@ chaos-membership: need-rust
 test-profiles: need-rust need-go
 	@cargo xtask tools etcd
 	$(BUILD_RELEASE) --bin quorate
+	$(call need_tests,e2e,profiles::)
 	QUORATE_BIN=$(abspath $(TARGET))/release/quorate cargo test --workspace --test e2e profiles::
 
 bench: need-rust tools
@@ -133,6 +139,7 @@ bench-backup: need-rust need-go
 	@cargo xtask tools etcd s3
 	$(BUILD_RELEASE) --bin quorate
 	$(BUILD_RELEASE) --bin quorate-backup
+	$(call need_tests,operator,backup::bench)
 	QUORATE_OPERATOR=whole QUORATE_BIN=$(abspath $(TARGET))/release/quorate \
 	cargo test --workspace --test operator backup::bench -- --nocapture
 
