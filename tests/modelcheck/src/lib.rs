@@ -5,6 +5,9 @@
 //! file has only what those files expect in the roots of their crates. [`scenarios`] has the
 //! properties, and `tests/schedules.rs` runs each with many seeds.
 
+// `cargo test --lib` overrides `test = false`, and the unit tests of these files need real threads.
+#![cfg(not(test))]
+
 extern crate modelstd as parking_lot;
 extern crate modelstd as rustix;
 extern crate modelstd as socket2;
