@@ -216,6 +216,10 @@ impl Kubelet {
         self.with(|state| state.member_proxies.insert(namespace.to_owned(), proxy));
     }
 
+    pub(crate) fn remove_member_proxy(&self, namespace: &str) {
+        self.with(|state| state.member_proxies.remove(namespace));
+    }
+
     pub(crate) fn member_proxy(&self, namespace: &str) -> Option<MemberProxy> {
         self.with(|state| state.member_proxies.get(namespace).cloned())
     }

@@ -32,6 +32,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::{Api, Client, api::ListParams};
 use testkit::proxy::Connection;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::api_proxy::Gate;
@@ -85,6 +86,9 @@ pub(crate) struct Membership {
 #[derive(Clone)]
 pub(crate) struct MemberProxy {
     shared: Arc<Shared>,
+    /// They end with the last clone. An address is 24 bits of a hash, so in a run with hundreds of
+    /// namespaces a later member may get the same one.
+    listeners: Arc<Mutex<JoinSet<()>>>,
 }
 
 struct Shared {
@@ -108,6 +112,7 @@ impl MemberProxy {
                 addresses: Mutex::default(),
                 calls: Mutex::default(),
             }),
+            listeners: Arc::default(),
         }
     }
 
@@ -131,7 +136,8 @@ impl MemberProxy {
             .expect("the mutex is not poisoned")
             .insert(address.to_owned());
         if new {
-            tokio::spawn(serve(Arc::clone(&self.shared), address.to_owned()));
+            let mut listeners = self.listeners.lock().expect("the mutex is not poisoned");
+            listeners.spawn(serve(Arc::clone(&self.shared), address.to_owned()));
         }
         let front = format!("--listen-client-urls=http://{address}:{PROXY_PORT}");
         let behind = format!("--listen-client-urls=http://{address}:{MEMBER_PORT}");

@@ -267,5 +267,6 @@ impl Drop for Ns {
     fn drop(&mut self) {
         // The test may have deleted it.
         let _ = self.world.wait(self.delete());
+        self.world.kubelet.remove_member_proxy(&self.name);
     }
 }
