@@ -554,7 +554,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         rounds: 1,
         test_max_s: 25_000,
         only_without_budget: true,
-        member: Member::Test,
+        member: Member::Release,
     },
     // The tests of the API server's store and of its watch cache.
     LongSuite {

@@ -5,6 +5,8 @@
 //! change covers every request. In some scenarios every operator may make one change only; in
 //! others one operator is killed, and the next one continues from that state.
 
+use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -18,12 +20,14 @@ use crate::state::end_state;
 use crate::storage::{create_classes, resize_offline, volumes};
 use crate::world::{World, whole, world};
 
-/// Interval of the checks whether a proxy has closed or a step is complete.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval of the checks whether a step is complete. Each is a request to the API server that all
+/// scenarios share. A proxy that closes ends the wait at once.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Scenarios that run at the same time next to other tests, and alone. Most of the time they wait.
+/// Scenarios that run at the same time next to other tests, and alone. Each needs up to half a core.
+/// More would only last longer, and their members and probes cost time while they wait.
 const PARALLEL_SCENARIOS: usize = 3;
-const PARALLEL_SCENARIOS_ALONE: usize = 8;
+const PARALLEL_SCENARIOS_ALONE: usize = 5;
 
 /// One step of a scenario: a change by a user, and the state that completes it.
 #[derive(Debug, Clone, Copy)]
@@ -240,30 +244,46 @@ impl Scenario {
         );
         self.calls().assert_voters_change_one_by_one();
         if whole() {
-            let object = self.cluster.object();
-            let fresh = Cluster::create(
-                self.world,
-                &format!("{}-f", self.cluster.ns.name),
-                &object["spec"],
-            );
-            let _operator = Operator::start(self.world, &Options::of(&fresh.ns.name));
-            fresh.until_ready(self.voters, STEP * 4);
-            assert_same_state(&self.cluster, &fresh);
+            self.compare_with_new_cluster();
         }
+    }
+
+    /// Asserts that the cluster has the state of one that was created with its present spec.
+    fn compare_with_new_cluster(&self) {
+        /// The states of new clusters by their specs. Hundreds of scenarios end with the same spec.
+        static STATES: Mutex<BTreeMap<String, Value>> = Mutex::new(BTreeMap::new());
+        let states = || STATES.lock().expect("the mutex is not poisoned");
+
+        let spec = &self.cluster.object()["spec"];
+        let known = states().get(&spec.to_string()).cloned();
+        if let Some(state) = known {
+            until_state(&self.cluster, || state.clone());
+            return;
+        }
+        let fresh = Cluster::create(self.world, &format!("{}-f", self.cluster.ns.name), spec);
+        let _operator = Operator::start(self.world, &Options::of(&fresh.ns.name));
+        fresh.until_ready(self.voters, STEP * 4);
+        let state = until_state(&self.cluster, || end_state(&fresh));
+        states().insert(spec.to_string(), state);
     }
 }
 
 /// Asserts that both clusters have the same final state.
 pub(crate) fn assert_same_state(one: &Cluster, other: &Cluster) {
+    until_state(one, || end_state(other));
+}
+
+/// Waits until the cluster has the final state of a new one, and returns that state.
+fn until_state(cluster: &Cluster, of_new_cluster: impl Fn() -> Value) -> Value {
     eventually("the state of a new cluster", STEP, || {
-        let state = end_state(one);
-        let fresh = end_state(other);
+        let state = end_state(cluster);
+        let fresh = of_new_cluster();
         if state == fresh {
-            return Ok(());
+            return Ok(state);
         }
         std::thread::sleep(Duration::from_millis(300));
         Err(differences(&state, &fresh).join("\n"))
-    });
+    })
 }
 
 fn differences(one: &Value, other: &Value) -> Vec<String> {
@@ -401,7 +421,7 @@ fn kills_at_a_distance(world: &'static World, distance: usize) {
 }
 
 fn in_parallel(parallel: usize, changes: Vec<usize>, run: impl Fn(usize) + Sync) {
-    let next = std::sync::Mutex::new(changes.into_iter());
+    let next = Mutex::new(changes.into_iter());
     std::thread::scope(|scope| {
         for _ in 0..parallel {
             scope.spawn(|| {
