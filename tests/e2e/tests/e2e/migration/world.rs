@@ -328,7 +328,7 @@ impl World {
     }
 
     /// Waits until all members have this cluster version, and this storage version if they report
-    /// one.
+    /// one. Those of Quorate must run the installed program.
     pub(super) fn await_version(&mut self, minor: &str) {
         let expected = format!("{minor}.0");
         for index in 0..self.members.len() {
@@ -347,7 +347,7 @@ impl World {
             });
             if self.members[index].kind == Kind::Quorate {
                 step.assert_shows(&text);
-                let announced = crate::upstream::announced_by(&testkit::quorate());
+                let announced = crate::upstream::announced_by(&self.dir.path().join("quorate"));
                 assert!(text.contains(&format!("\"etcdserver\":\"{announced}\"")), "{text}");
             }
         }

@@ -98,8 +98,8 @@ fn finished(finisher: Option<&std::path::Path>) -> Option<World> {
     world.members[0].terminate();
     world.install("quorate", finisher.unwrap_or(&quorate()));
     world.start(0, Step::named("start-final"));
-    world.install("quorate", &quorate());
     world.await_version("3.7");
+    world.install("quorate", &quorate());
     world.take_flags_for_etcd("3.7");
     world.install("etcd", &ETCD_3_7.program()?);
     Some(world)
