@@ -1,5 +1,7 @@
 //! Calls over websockets.
 
+use std::time::Instant;
+
 use tokio_tungstenite::tungstenite::protocol::Role;
 use tokio_tungstenite::tungstenite::{Message, WebSocket};
 
@@ -238,8 +240,12 @@ fn a_listener_for_http_serves_the_gateway() {
     assert_eq!(next(&mut socket)["result"]["events"][0]["kv"]["value"], base64("v"));
 }
 
+/// The holder unlocks after the waiter's key is gone. An earlier request could overtake the end of the
+/// waiter's connection, and the member would rightly grant the lock.
 #[test]
 fn a_waiter_that_leaves_without_a_close_frame_does_not_get_the_lock() {
+    /// How long a member keeps a call open to report an invalid frame to a client that is still there.
+    const LINGER: Duration = Duration::from_secs(1);
     let Some((_cluster, endpoint)) = small_member(&[]) else {
         return;
     };
@@ -258,11 +264,18 @@ fn a_waiter_that_leaves_without_a_close_frame_does_not_get_the_lock() {
     // Nothing, half a frame, and an invalid one.
     for last_bytes in [&b""[..], b"\x81\x85", b"\xf3\x80\0\0\0\0"] {
         let held = succeed(&endpoint, "/v3/lock/lock", &lock(1));
-        let mut waiter = open(&endpoint, "/v3/lock/lock", &[]);
-        waiter.send(Message::text(lock(2).to_string())).unwrap();
-        wait_for_keys(json!("2"));
-        waiter.get_mut().write_all(last_bytes).unwrap();
-        drop(waiter);
+        // A busy machine can delay one attempt. A member that lingers delays all of them.
+        eventually("the immediate end of the call", TIMEOUT, || {
+            let mut waiter = open(&endpoint, "/v3/lock/lock", &[]);
+            waiter.send(Message::text(lock(2).to_string())).unwrap();
+            wait_for_keys(json!("2"));
+            let left = Instant::now();
+            waiter.get_mut().write_all(last_bytes).unwrap();
+            drop(waiter);
+            wait_for_keys(json!("1"));
+            let took = left.elapsed();
+            (took < LINGER).then_some(()).ok_or(format!("its key stayed for {took:?}"))
+        });
         succeed(&endpoint, "/v3/lock/unlock", &json!({"key": held["key"]}));
         wait_for_keys(Value::Null);
     }

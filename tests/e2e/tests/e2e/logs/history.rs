@@ -71,7 +71,7 @@ fn one_history_leaves_the_messages_that_analysers_count_in_both_logs() {
         requests(&cluster);
         short_stall(&cluster);
         loss_of_quorum(&cluster, READ_RETRY);
-        move_leader(&cluster, (cluster.leader() + 1) % 3);
+        transfer(&cluster);
         catch_up(&mut cluster);
         maintenance(&cluster);
         membership_changes(&cluster);
@@ -166,6 +166,14 @@ pub(super) fn loss_of_quorum(cluster: &Cluster, message: &str) {
     read(alone);
     leader.signal(Signal::CONT);
     read(leader);
+}
+
+/// An election can put the chosen member in the lead before the request, and then nothing is logged.
+fn transfer(cluster: &Cluster) {
+    eventually("a transfer of the leadership", PATIENCE, || {
+        move_leader(cluster, (cluster.leader() + 1) % 3);
+        logged(cluster, "leadership transfer finished")
+    });
 }
 
 /// A follower is down until it needs a snapshot.

@@ -8,6 +8,7 @@ use super::{
     MISSING, UNUSED_URL, add_learner, assert_documented, check_documented, id_of, member_command,
     wait_connected,
 };
+use crate::leases::move_leader;
 
 /// Rows of the document that these tests cover.
 pub(super) const HANGS: &str = "promote a learner that hangs, two of five voters dead";
@@ -238,17 +239,4 @@ fn assert_checks_total(
 fn assert_log(cluster: &Cluster, index: usize, text: &str) {
     let log = cluster.members[index].log_text();
     assert!(log.contains(text), "{text:?} is not in the log:\n{log}");
-}
-
-fn move_leader(cluster: &Cluster, index: usize) {
-    eventually("the change of leadership", Duration::from_secs(20), || {
-        let leader = cluster.leader();
-        if leader == index {
-            return Ok(());
-        }
-        let etcdctl = cluster.members[leader].etcdctl();
-        let id = id_of(&etcdctl, &cluster.members[index].peer_url);
-        let output = etcdctl.run(&["move-leader", &id]);
-        Err(String::from_utf8_lossy(&output.stderr).into_owned())
-    });
 }
