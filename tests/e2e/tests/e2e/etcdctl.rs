@@ -18,6 +18,7 @@ use testkit::{Cluster, Etcdctl, Kind, Spec, eventually, report_skipped_test, too
 
 use self::cases::{Case, Expected};
 use self::mask::Mask;
+use crate::leases::move_leader;
 
 /// Time limit of an etcdctl call; etcdctl's own timeouts are 5 s by default.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -175,15 +176,8 @@ fn etcdctl_of_all(cluster: &Cluster) -> Etcdctl {
 
 /// Makes the first member the leader, as the table requires.
 fn make_first_member_leader(cluster: &Cluster) {
-    let leader = cluster.leader();
-    if leader != 0 {
-        let first = cluster.members[0].etcdctl().json(&["endpoint", "status"])[0]["Status"]["header"]
-            ["member_id"]
-            .as_u64()
-            .expect("a member's ID");
-        cluster.members[leader].etcdctl().ok(&["move-leader", &format!("{first:x}")]);
-    }
     eventually("the leadership of the first member", Duration::from_secs(20), || {
+        move_leader(cluster, 0);
         let statuses = etcdctl_of_all(cluster).json(&["endpoint", "status"]);
         let statuses = statuses.as_array().cloned().unwrap_or_default();
         let first = &statuses[0]["Status"]["header"]["member_id"];

@@ -100,7 +100,10 @@ fn elections(cluster: &mut Cluster) {
         let to = (from + 1) % 3;
         let target = id_of(&cluster.etcdctl(), &cluster.members[to].peer_url);
         let etcdctl = cluster.members[from].etcdctl();
-        etcdctl.run(&["move-leader", &target]);
+        let moved = etcdctl.run(&["move-leader", &target]);
+        if !moved.status.success() {
+            return Err(String::from_utf8_lossy(&moved.stderr).into_owned());
+        }
         eventually("the new leader everywhere", TIMEOUT, || {
             let seen = changes(cluster);
             if (0..3).all(|member| seen[member] > before[member]) {

@@ -640,11 +640,7 @@ fn a_write_may_be_as_large_as_the_flag_of_its_member_allows() {
     };
     cluster.members[1].flags.push("--max-request-bytes=1000000000".to_owned());
     cluster.start_all();
-    let [leader, follower] = [0, 1].map(|index| cluster.members[index].etcdctl());
-    if cluster.leader() == 1 {
-        let id = crate::membership::id_of(&leader, &cluster.members[0].peer_url);
-        follower.ok(&["move-leader", &id]);
-    }
+    crate::leases::move_leader(&cluster, 0);
     let log = cluster.members[1].log_text();
     assert!(log.contains("--max-request-bytes is larger than"), "{log}");
     let mut kv = client(&cluster.endpoints()[1..]);

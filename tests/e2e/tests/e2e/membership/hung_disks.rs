@@ -210,6 +210,6 @@ fn the_rule_of_the_called_member_applies() {
     let strict = cluster.members[0].etcdctl();
     let lenient = cluster.members[1].etcdctl();
     assert_eq!(member_command(&strict, &add), "etcdserver: unhealthy cluster");
-    lenient.ok(&["move-leader", &id_of(&lenient, &cluster.members[0].peer_url)]);
+    move_leader(&cluster, 0);
     assert_eq!(member_command(&lenient, &add), "ok");
 }
