@@ -16,8 +16,10 @@ const HIDDEN_USES: &[(&str, &[&str])] = &[
     ("conformance", &["quorate"]),
     ("crd", &["planner"]),
     ("e2e", &["quorate", "quorate-backup"]),
-    ("kubetest", &["kubectl-quorate", "quorate", "quorate-backup", "quorate-operator"]),
+    ("failpoint", &["quorate"]),
+    ("kubetest", &["e2e", "kubectl-quorate", "quorate", "quorate-backup", "quorate-operator"]),
     ("local", &["quorate"]),
+    ("manifests", &["quorate-operator", "rpc", "server"]),
     ("modelcheck", &["server", "workers"]),
     ("robustness", &["quorate"]),
     ("sim", &["quorate"]),
@@ -133,6 +135,13 @@ mod tests {
         for package in ["backend", "wal", "http2", "planner"] {
             assert!(!affected.contains(package), "{package}");
         }
+    }
+
+    #[test]
+    fn a_change_affects_the_tests_that_read_its_source() {
+        assert!(affected_by("node/crates/wal/src/lib.rs").contains("failpoint"));
+        assert!(affected_by("node/crates/server/src/lib.rs").contains("manifests"));
+        assert!(affected_by("tests/e2e/tests/e2e/migration/clients.rs").contains("kubetest"));
     }
 
     #[test]
