@@ -345,10 +345,12 @@ fn budget(arguments: &[String]) -> Result<Option<Duration>> {
         value = Some(given.to_owned());
     }
     let Some(value) = value else { return Ok(None) };
-    let seconds = value
-        .parse()
-        .map_err(|_| format!("BUDGET_S is {value:?}, expected a number of seconds"))?;
-    Ok(Some(Duration::from_secs(seconds)))
+    let budget = value.parse().map(Duration::from_secs).ok();
+    let budget = budget.filter(|budget| *budget > ROUND_AT_LEAST).ok_or_else(|| {
+        let least = ROUND_AT_LEAST.as_secs();
+        format!("BUDGET_S is {value:?}, expected a number of seconds above {least}")
+    })?;
+    Ok(Some(budget))
 }
 
 #[cfg(test)]
@@ -441,6 +443,7 @@ mod tests {
         let arguments = |argument: &str| vec![argument.to_owned()];
         assert_eq!(budget(&arguments("BUDGET_S=600")), Ok(Some(Duration::from_secs(600))));
         assert!(budget(&arguments("BUDGET_S=ten")).is_err());
+        assert!(budget(&arguments("BUDGET_S=10")).is_err(), "no round would start");
         assert!(budget(&arguments("600")).is_err());
     }
 }

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
-use std::path::PathBuf;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use crate::{Result, git, paths, releases};
 
@@ -57,7 +57,11 @@ pub(crate) struct Pass {
 
 impl Passes {
     pub(crate) fn read() -> Result<Passes> {
-        let text = fs::read_to_string(path())
+        Passes::read_from(&path())
+    }
+
+    fn read_from(table: &Path) -> Result<Passes> {
+        let text = fs::read_to_string(table)
             .map_err(|error| format!("cannot read {FILE}: {error}; restore it from git"))?;
         Passes::parse(&text)
     }
@@ -109,17 +113,24 @@ impl Passes {
         }
         page
     }
+}
 
-    /// Writes by a rename, so that an interruption leaves a whole table.
-    pub(crate) fn write(&self, suites: &[&str]) -> Result<()> {
-        let new = paths::workspace().join("target/qualified.md");
-        let page = self.page(suites);
-        fs::write(&new, &page)
-            .and_then(|()| fs::rename(&new, path()))
-            // The folder `target` may be missing, or on another file system.
-            .or_else(|_| fs::write(path(), &page))
-            .map_err(|error| format!("cannot write {FILE}: {error}"))
-    }
+/// Changes the table, and leaves it with one row for each of `suites`.
+pub(crate) fn update(
+    table: &Path,
+    suites: &[&str],
+    change: impl FnOnce(&mut Passes),
+) -> Result<()> {
+    let failed = |error| format!("cannot write {FILE}: {error}");
+    // Suites may run in several terminals. The lock is on the folder, because the file is replaced.
+    let folder =
+        fs::File::open(table.parent().expect("the table is in a folder")).map_err(failed)?;
+    folder.lock().map_err(failed)?;
+    let mut passes = Passes::read_from(table)?;
+    change(&mut passes);
+    // The rename leaves a whole table at any time. This name begins with `FILE`, so it is not code.
+    let new = table.with_added_extension("new");
+    fs::write(&new, passes.page(suites)).and_then(|()| fs::rename(&new, table)).map_err(failed)
 }
 
 impl Pass {
@@ -134,6 +145,16 @@ pub(crate) fn changed_code(commit: &str) -> Result<Vec<String>> {
     let mut files = git::changed_since(commit)?;
     files.retain(|file| is_code(file));
     Ok(files)
+}
+
+/// When each tracked file of the code was last written. Unlike [`changed_code`], this also shows a
+/// change that was undone.
+pub(crate) fn write_times() -> Result<BTreeMap<String, Option<SystemTime>>> {
+    let workspace = paths::workspace();
+    let tracked = git::output(&["ls-files", "-z"])?;
+    let code = tracked.split_terminator('\0').filter(|file| is_code(file));
+    let time = |file| fs::symlink_metadata(workspace.join(file)).and_then(|file| file.modified());
+    Ok(code.map(|file| (file.to_owned(), time(file).ok())).collect())
 }
 
 fn is_code(file: &str) -> bool {
@@ -174,6 +195,23 @@ mod tests {
         assert!(page.ends_with(rows), "{page}");
         let read = Passes::parse(&page).unwrap();
         assert_eq!(read, Passes([("fuzz".to_owned(), pass("bbbb", 125))].into()));
+    }
+
+    #[test]
+    fn passes_that_are_recorded_at_the_same_time_are_all_kept() {
+        let folder = tempfile::tempdir().unwrap();
+        let table = folder.path().join("qualified.md");
+        fs::write(&table, INTRODUCTION).unwrap();
+        let names: Vec<String> = (0..32).map(|number| format!("suite-{number}")).collect();
+        let suites: Vec<&str> = names.iter().map(String::as_str).collect();
+        std::thread::scope(|scope| {
+            for suite in &suites {
+                let record = |passes: &mut Passes| passes.record(suite, pass("aaaa", 1));
+                let (table, suites) = (&table, &suites);
+                scope.spawn(move || update(table, suites, record).unwrap());
+            }
+        });
+        assert_eq!(Passes::read_from(&table).unwrap().0.len(), suites.len());
     }
 
     #[test]

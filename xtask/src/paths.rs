@@ -9,6 +9,23 @@ pub(crate) fn workspace() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the workspace").to_path_buf()
 }
 
+/// Fails if cargo runs an xtask that it has built in another clone. Cargo does not notice that, and
+/// xtask and the tests would read the files of that clone.
+pub(crate) fn check_clone() -> Result<()> {
+    let started_in = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
+    let Some(started_in) = started_in.filter(|package| package.ends_with("xtask")) else {
+        return Ok(());
+    };
+    if started_in.canonicalize().ok() == workspace().join("xtask").canonicalize().ok() {
+        return Ok(());
+    }
+    Err(format!(
+        "the target folder has programs that were built in {}, not in this clone; run `cargo clean \
+         --workspace`, and give each clone a target folder of its own",
+        workspace().display()
+    ))
+}
+
 /// The directory with links to the tools. It is in the workspace even if `CARGO_TARGET_DIR` points
 /// elsewhere, so that tests started with `cargo test` find it. `QUORATE_TOOLS` overrides it for
 /// them.

@@ -60,16 +60,21 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
             continue;
         }
         println!("== qualify: {suite}");
+        let written = passes::write_times()?;
         let result = run(suite);
         // The result of a suite during which the code changed belongs to no commit.
         is_checked_out(&commit)?;
+        let written_now = passes::write_times()?;
+        let rewritten = written.iter().find(|(file, time)| written_now.get(*file) != Some(time));
+        let result = match rewritten {
+            Some((file, _)) => Err(format!("{file} was written while the suite ran")),
+            None => result,
+        };
         match result {
             Ok(took) => {
                 println!("== qualify: {suite} passed in {}", passes::duration(took));
-                // Read again: suites that mostly wait may run next to each other.
-                let mut passes = Passes::read()?;
-                passes.record(suite, Pass { commit: commit.clone(), took });
-                passes.write(&all)?;
+                let pass = Pass { commit: commit.clone(), took };
+                passes::update(&passes::path(), &all, |passes| passes.record(suite, pass))?;
             }
             Err(error) => {
                 println!("== qualify: {suite} failed: {error}");
@@ -129,7 +134,7 @@ pub(crate) fn check_table() -> Result<Option<String>> {
 
 /// Adds the rows of new suites, and removes those of deleted ones.
 pub(crate) fn update_table() -> Result<()> {
-    Passes::read()?.write(&names())
+    passes::update(&passes::path(), &names(), |_| {})
 }
 
 fn changes_tests(variable: &str) -> bool {
@@ -141,8 +146,8 @@ fn is_checked_out(commit: &str) -> Result<()> {
     match passes::changed_code(commit)?.first() {
         None => Ok(()),
         Some(file) => Err(format!(
-            "{file} differs from the commit {commit}, to which the passes belong; commit or undo \
-             the change, and run `make qualify` again"
+            "{file} is new or has changed since the commit {commit}, to which the passes belong; \
+             commit or undo that, and run `make qualify` again"
         )),
     }
 }
@@ -158,7 +163,7 @@ fn make(name: &str, targets: &[&str]) -> Result<Duration> {
     let start = Instant::now();
     let mut make = steps::in_workspace("make".as_ref());
     // The arguments of `make qualify` must not reach these targets: ARGS=--quick would shorten them.
-    for variable in ["MAKEFLAGS", "MFLAGS", "ARGS", "IMAGES", "SUITES"] {
+    for variable in ["MAKEFLAGS", "MFLAGS", "ARCHITECTURES", "ARGS", "IMAGES", "SUITES"] {
         make.env_remove(variable);
     }
     steps::step(name, make.env("QUORATE_TESTS", "all").args(targets))?;

@@ -111,6 +111,11 @@ pub(crate) fn run(
 
 /// The tests of a program that will run, in the order in which they start.
 pub(crate) fn list(program: &TestProgram) -> Result<Vec<String>> {
+    list_and_count_ignored(program).map(|(names, _)| names)
+}
+
+/// Like [`list`], with the number of tests that would run without their `#[ignore]`.
+fn list_and_count_ignored(program: &TestProgram) -> Result<(Vec<String>, usize)> {
     let names = |ignored: bool| -> Result<Vec<String>> {
         let mut command = Command::new(&program.file);
         command.current_dir(&program.folder).args(["--list", "--format", "terse"]);
@@ -118,13 +123,13 @@ pub(crate) fn list(program: &TestProgram) -> Result<Vec<String>> {
             command.arg("--ignored");
         }
         let text = steps::output(&mut command)?;
-        Ok(text.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+        let names = text.lines().filter_map(|line| line.strip_suffix(": test"));
+        Ok(names.filter(|name| program.part.matches(name)).map(str::to_owned).collect())
     };
     let ignored = names(true)?;
-    Ok(names(false)?
-        .into_iter()
-        .filter(|name| !ignored.contains(name) && program.part.matches(name))
-        .collect())
+    let mut names = names(false)?;
+    names.retain(|name| !ignored.contains(name));
+    Ok((names, ignored.len()))
 }
 
 /// The test name prefixes in `Part::Only` that match no test, because it was renamed or removed.
@@ -157,11 +162,13 @@ fn exactly(program: &TestProgram, names: &[String]) -> Vec<String> {
 }
 
 fn run_one(program: &TestProgram, settings: &Settings<'_>) -> Result<Outcome> {
+    // The harness does not count an ignored test that `exactly` leaves out.
+    let (names, ignored) = list_and_count_ignored(program)?;
     let mut outcome = Outcome {
         program: format!("{} ({})", program.package, program.target),
+        ignored,
         ..Outcome::default()
     };
-    let names = list(program)?;
     if names.is_empty() || settings.past_deadline() {
         outcome.unfinished = names.len();
         return Ok(outcome);
@@ -215,7 +222,6 @@ fn run_one(program: &TestProgram, settings: &Settings<'_>) -> Result<Outcome> {
         (Some(status), Some(totals)) if status.success() || totals.failed > 0 => {
             outcome.passed = totals.passed;
             outcome.failed = totals.failed;
-            outcome.ignored = totals.ignored;
         }
         (status, _) => {
             outcome.passed = timings.passed;
@@ -362,7 +368,6 @@ impl Timings {
 struct Totals {
     passed: usize,
     failed: usize,
-    ignored: usize,
 }
 
 impl Totals {
@@ -372,11 +377,7 @@ impl Totals {
             line.split(['.', ';'])
                 .find_map(|part| part.trim().strip_suffix(word)?.trim().parse().ok())
         };
-        Some(Totals {
-            passed: number("passed")?,
-            failed: number("failed")?,
-            ignored: number("ignored")?,
-        })
+        Some(Totals { passed: number("passed")?, failed: number("failed")? })
     }
 }
 
@@ -470,15 +471,16 @@ mod tests {
     #[test]
     fn totals_are_read_from_the_last_line_of_the_harness() {
         let output = "test a ... ok\n\ntest result: FAILED. 3 passed; 1 failed; 2 ignored; 0 measured; 0 filtered out; finished in 0.01s\n";
-        assert_eq!(Totals::read(output), Some(Totals { passed: 3, failed: 1, ignored: 2 }));
+        assert_eq!(Totals::read(output), Some(Totals { passed: 3, failed: 1 }));
         assert_eq!(Totals::read("nothing"), None);
     }
 
-    /// A shell script that prints lines like the test harness.
+    /// A shell script that prints lines like the test harness, for the tests a, b and the ignored c.
     fn script(folder: &Path, body: &str) -> TestProgram {
         use std::os::unix::fs::PermissionsExt;
         let file = folder.join("program");
-        let list = "case \"$*\" in *--ignored*) exit;; *--list*) echo 'a: test'; echo 'b: test'; exit;; esac";
+        let list = "case \"$*\" in *--ignored*) echo 'c: test'; exit;; \
+                    *--list*) printf '%s: test\\n' a b c; exit;; esac";
         // Another process writes it. A child of a concurrent test would inherit this one's open
         // file, and Linux does not execute a file that is open for writing.
         let written = std::process::Command::new("sh")
@@ -563,6 +565,23 @@ mod tests {
             run_script("dies", "echo 'test a ... ok'; kill -9 $$", seconds(20), seconds(20));
         assert_eq!((outcome.passed, outcome.failed, outcome.unfinished), (1, 1, 0));
         assert!(outcome.output.contains("signal: 9"), "{}", outcome.output);
+    }
+
+    #[test]
+    fn an_ignored_test_counts_in_the_part_that_selects_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let body = "echo 'test a ... ok'; echo 'test result: ok. 1 passed; 0 failed; 0 ignored'";
+        let settings = Settings {
+            deadline: None,
+            test_max: seconds(20),
+            at_once: 1,
+            threads: 1,
+            environment: &[],
+        };
+        for (prefixes, ignored) in [(vec!["a", "c"], 1), (vec!["c"], 1), (vec!["a"], 0)] {
+            let program = TestProgram { part: Part::Only(prefixes), ..script(folder.path(), body) };
+            assert_eq!(run_one(&program, &settings).unwrap().ignored, ignored);
+        }
     }
 
     #[test]

@@ -55,7 +55,7 @@ enum Packages {
     Modules(&'static [(&'static str, &'static [&'static str])]),
 }
 
-/// Modules that only `make more` runs, because `make test-all` does not install their tools or has no
+/// Modules that only `make more` or a benchmark runs, because `make test-all` does not install their tools or has no
 /// time for them.
 const ONLY_LONG: &[(&str, &str)] = &[
     ("conformance", "kubernetes::"),
@@ -63,6 +63,7 @@ const ONLY_LONG: &[(&str, &str)] = &[
     ("e2e", "logs::long::"),
     ("e2e", "migration::long::"),
     ("e2e", "self_repair::long::"),
+    ("kubetest", "bench::"),
     ("kubetest", "clouds::"),
     ("e2e", "upstream::long::"),
     ("conformance", "integration::long::"),
@@ -290,7 +291,8 @@ fn run(suites: &[&Suite], is_wanted: impl Fn(&str) -> bool, left_out: &[&Suite])
         println!("== also affected, but too long to run now: cargo xtask ci {}", names.join(" "));
     }
     if suites.is_empty() {
-        return Ok(());
+        // No test runs, but the change must compile.
+        return build::everything().map(drop);
     }
     let (built, missing) = prepare(&tools_of(suites))?;
 
