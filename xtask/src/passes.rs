@@ -207,7 +207,8 @@ mod tests {
         std::thread::scope(|scope| {
             for suite in &suites {
                 let record = |passes: &mut Passes| passes.record(suite, pass("aaaa", 1));
-                let (table, suites) = (&table, &suites);
+                let table = &table;
+                let suites = &suites;
                 scope.spawn(move || update(table, suites, record).unwrap());
             }
         });
