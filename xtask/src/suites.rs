@@ -55,8 +55,8 @@ enum Packages {
     Modules(&'static [(&'static str, &'static [&'static str])]),
 }
 
-/// Modules that only `make more` or a benchmark runs, because `make test-all` does not install their tools or has no
-/// time for them.
+/// Modules that only `make more` or a benchmark runs, because `make test-all` does not install
+/// their tools or has no time for them.
 const ONLY_LONG: &[(&str, &str)] = &[
     ("conformance", "kubernetes::"),
     ("e2e", "applications::"),
