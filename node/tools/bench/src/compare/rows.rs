@@ -176,7 +176,7 @@ pub(crate) const ROWS: &[Row] = &[
         key: None,
         ..row(
             "kube-idle",
-            "an idle kube-apiserver with its controller manager; first round only",
+            "an idle kube-apiserver with its controller manager",
             Mode::ControlPlane,
             "",
         )

@@ -75,8 +75,7 @@ impl Run<'_> {
         let rows = settings.rows.iter().enumerate();
         let rows: Vec<(usize, &Row)> =
             rows.filter(|(_, row)| row.mode == mode).map(|(index, row)| (index, *row)).collect();
-        // An API server takes long to start, and one round already averages many seconds.
-        if rows.is_empty() || (mode == Mode::ControlPlane && self.round > 1) {
+        if rows.is_empty() {
             return Ok(());
         }
         if mode == Mode::Capacity {
