@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::background::pace;
 use crate::member::Member;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -41,7 +42,7 @@ pub(super) async fn run(member: Arc<Member>, quota: u64) {
     let mut forecast = Forecast::new(quota, sample(&member));
     let mut next_line = Duration::ZERO;
     loop {
-        tokio::time::sleep(SAMPLE_INTERVAL).await;
+        pace::wait(&member, SAMPLE_INTERVAL).await;
         let now = sample(&member);
         let left = forecast.time_left(now);
         let seconds = left.map_or(0, |left| left.as_secs().max(1));

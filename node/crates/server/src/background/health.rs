@@ -12,6 +12,7 @@ use health::{Monitor, SAMPLE_INTERVAL, Sample, Verdict};
 use marks::mark;
 use raftpb::MemberId;
 
+use crate::background::pace;
 use crate::background::signs::Signs;
 use crate::loops::raft_client::RaftClient;
 use crate::member::Member;
@@ -25,7 +26,6 @@ pub(super) async fn run(member: Arc<Member>, raft_client: Arc<RaftClient>) {
     let mut published = Published::default();
     let mut status = member.progress.status();
     let mut samples = tokio::time::interval(SAMPLE_INTERVAL);
-    samples.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut read = pin!(Fuse::terminated());
     let mut peers = pin!(Fuse::terminated());
     loop {
@@ -35,6 +35,7 @@ pub(super) async fn run(member: Arc<Member>, raft_client: Arc<RaftClient>) {
             () = &mut read, if !read.is_terminated() => monitor.read_served(),
             checked = &mut peers, if !peers.is_terminated() => monitor.peers_checked(checked),
             _ = samples.tick() => {
+                samples.reset_after(pace::pause(&member, SAMPLE_INTERVAL));
                 signs.tick(&member);
                 monitor.sample(sample(&member, &mut status));
                 if monitor.begins_check(!peers.is_terminated()) {

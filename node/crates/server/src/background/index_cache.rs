@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use marks::mark;
 use mvcc::{CacheError, Difference};
 
+use crate::background::pace;
 use crate::damage::Damage;
 use crate::member::Member;
 
@@ -28,7 +29,7 @@ pub(super) async fn keep_recent(member: Arc<Member>) {
     let _ = tokio::task::spawn_blocking(clean_up).await;
     let mut not_before = Instant::now();
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        pace::wait(&member, INTERVAL).await;
         // Before the test of the pause, which may be minutes: the member must stop soon.
         if let Some(error) = member.state.get().mvcc.contradiction() {
             return member.lifecycle.fatal(format!("a read failed: {error}"));

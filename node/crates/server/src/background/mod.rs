@@ -9,6 +9,7 @@ mod forecast;
 mod forwarded_changes;
 mod health;
 mod index_cache;
+mod pace;
 mod reclaim;
 mod repair;
 mod scrub;
@@ -176,11 +177,11 @@ async fn demote_lessor(member: Arc<Member>) {
 async fn end_leases(member: Arc<Member>, raft_client: Arc<RaftClient>) {
     let revokes = Arc::new(Semaphore::new(lease::REVOKES_IN_FLIGHT_MAX));
     let mut interval = tokio::time::interval(lease::EXPIRY_CHECK_INTERVAL);
-    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut leadership = member.progress.leadership();
     loop {
         let _ = leadership.wait_for(|soft| soft.role == raftnode::Role::Leader).await;
         interval.tick().await;
+        interval.reset_after(pace::pause(&member, lease::EXPIRY_CHECK_INTERVAL));
         let state = member.state.get();
         let Some(term) = state.lessor.primary_term() else {
             continue;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use marks::{Limit, mark};
 
+use crate::background::pace;
 use crate::loops::committer::Cause;
 use crate::member::Member;
 
@@ -51,7 +52,7 @@ struct Policy {
 pub(super) async fn run(member: Arc<Member>) {
     let mut policy = Policy::new(member.quota.bytes());
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        pace::wait(&member, CHECK_INTERVAL).await;
         let (sizes, is_compacting) = {
             let state = member.state.get();
             let file = state.backend.size_bytes();

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use health::Cause;
 
+use crate::background::pace;
 use crate::member::Member;
 use crate::repair::files::Files;
 
@@ -26,7 +27,7 @@ const WARNING_TIME: Duration = Duration::from_secs(24 * 3600);
 pub(super) async fn watch_for_damage(member: Arc<Member>) {
     let mut logged = None;
     loop {
-        tokio::time::sleep(DAMAGE_INTERVAL).await;
+        pace::wait(&member, DAMAGE_INTERVAL).await;
         let Err(reason) = member.leave_if_damaged().await else {
             return;
         };
@@ -54,6 +55,6 @@ pub(super) async fn watch_kept_database(member: Arc<Member>) {
         let text =
             format!("a repair has replaced a damaged database, which is now {}", kept.display());
         member.health.set_sign(Cause::Repaired, is_recent.then_some(text));
-        tokio::time::sleep(KEPT_INTERVAL).await;
+        pace::wait(&member, KEPT_INTERVAL).await;
     }
 }

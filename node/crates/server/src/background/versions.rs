@@ -9,6 +9,7 @@ use api::membershippb;
 use membership::Version;
 use tokio::task::JoinSet;
 
+use crate::background::pace;
 use crate::bootstrap::startup_check::{PEER_VERSION_MIN, check_peer_version, is_old_cluster};
 use crate::config::ANNOUNCED_VERSION;
 use crate::loops::raft_client::RaftClient;
@@ -56,7 +57,7 @@ pub(super) async fn decide(member: Arc<Member>, raft_client: Arc<RaftClient>) {
         // A tick gives the first entry of the term time to be applied.
         let pause = if is_new_term { member.config.raft.tick } else { wait };
         tokio::select! {
-            () = tokio::time::sleep(pause) => {}
+            () = pace::wait(&member, pause) => {}
             // The first clients of a new cluster arrive now.
             Ok(()) = published.changed(), if cluster.version().is_none() => {}
             changed = leadership.changed(), if !is_new_term => {
@@ -224,7 +225,7 @@ pub(super) async fn end_downgrades(member: Arc<Member>, raft_client: Arc<RaftCli
         return;
     }
     loop {
-        tokio::time::sleep(interval).await;
+        pace::wait(&member, interval).await;
         if let Some(term) = member.progress.leading_term()
             && member.state.get().cluster.get().downgrade().enabled
         {

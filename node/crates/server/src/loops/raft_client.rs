@@ -17,6 +17,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -34,8 +35,9 @@ use crate::loops::raft_inbox::RaftInbox;
 /// The response of the applied request, or the reason why there is none.
 pub(crate) type Reply = Result<apply::Response, api::Error>;
 
-/// How often timeouts are checked. A client that waits for seconds does not notice a tenth.
-const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
+/// The least time between two checks for timeouts. A client that waits for seconds does not notice a
+/// tenth.
+const SWEEP_PAUSE_MIN: Duration = Duration::from_millis(100);
 
 /// Waiting requests of one raft client; more are rejected with `too many requests`. The limit of
 /// 5000 unapplied entries is usually reached long before.
@@ -350,17 +352,25 @@ impl RaftClient {
 
     /// The client's task. It must run in the runtime of the handlers.
     pub async fn run(self: Arc<Self>) {
-        let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
-        sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
+        let mut is_timer_set = false;
         loop {
             tokio::select! {
                 biased;
                 () = self.notify.notified() => {}
-                // An idle client does not wake its runtime.
-                _ = sweep.tick(), if self.has_deadlines() => self.sweep(Instant::now()),
+                () = &mut timer, if is_timer_set => {
+                    is_timer_set = false;
+                    self.sweep(Instant::now());
+                }
             }
             self.flush();
             self.deliver();
+            // All requests have the same timeout, so a later one never needs an earlier timer. While
+            // replies are prompt, the timer therefore wakes the runtime only once per timeout.
+            if !is_timer_set && let Some(deadline) = self.first_deadline() {
+                timer.as_mut().reset(deadline.max(Instant::now() + SWEEP_PAUSE_MIN).into());
+                is_timer_set = true;
+            }
         }
     }
 
@@ -418,9 +428,15 @@ impl RaftClient {
         }
     }
 
-    /// Whether requests wait, or have waited a moment ago.
+    /// Whether requests wait, or were cancelled while they waited.
     pub(crate) fn has_deadlines(&self) -> bool {
-        !self.waiting.lock().deadlines.is_empty() || !self.rounds.lock().is_empty()
+        self.first_deadline().is_some()
+    }
+
+    fn first_deadline(&self) -> Option<Instant> {
+        let of_proposals = self.waiting.lock().deadlines.front().map(|(deadline, _)| *deadline);
+        let of_reads = self.rounds.lock().front().map(|round| round.deadline);
+        of_proposals.into_iter().chain(of_reads).min()
     }
 
     fn deliver(&self) {
@@ -432,6 +448,9 @@ impl RaftClient {
                     let _ = sender.send(reply);
                 }
             }
+            // The next sweep may be seconds away, and the list would grow until then.
+            let Waiting { replies, deadlines, .. } = &mut *waiting;
+            while deadlines.pop_front_if(|(_, id)| !replies.contains_key(id)).is_some() {}
         }
         for (tag, result) in results.reads {
             let round = {
@@ -554,6 +573,33 @@ mod tests {
             raft_client.deliver();
             assert_eq!(raft_client.waiting_count(), 0);
             assert!(!raft_client.has_deadlines(), "an idle client still wakes its runtime");
+            task.abort();
+        });
+    }
+
+    #[test]
+    fn a_request_times_out_although_the_timer_was_set_for_an_answered_one() {
+        in_runtime(async {
+            let timeout = 2 * SWEEP_PAUSE_MIN;
+            let raft_client = raft_client(timeout);
+            let task = tokio::spawn(raft_client.clone().run());
+            let id = raft_client.next_id() + 1;
+            let answer = async {
+                while !raft_client.out.lock().proposals.is_empty() {
+                    tokio::task::yield_now().await;
+                }
+                raft_client.push_replies(&mut vec![(id, Ok(apply::Response::Empty))]);
+            };
+            let (reply, ()) = tokio::join!(biased; raft_client.propose(put(), usize::MAX), answer);
+            assert!(reply.is_ok());
+            assert!(!raft_client.has_deadlines(), "an answered request keeps its deadline");
+
+            tokio::time::sleep(timeout / 2).await;
+            let began = Instant::now();
+            let unanswered = raft_client.propose(put(), usize::MAX);
+            let reply = tokio::time::timeout(Duration::from_secs(60), unanswered).await;
+            assert_eq!(reply.expect("a sweep").err(), Some(api::Error::Timeout));
+            assert!(began.elapsed() >= timeout);
             task.abort();
         });
     }
