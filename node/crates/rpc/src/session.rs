@@ -245,7 +245,12 @@ impl<'a> Session<'a> {
                 let activity = open.activity();
                 match call {
                     Accepted::Grpc(head) => {
-                        Box::pin(grpc::answer(context, client, activity, head, to))
+                        // Allocated first, so that the future is created in place. `Box::pin` copies
+                        // its three kilobytes, of which only the arguments have a value yet.
+                        let room = Box::new_uninit();
+                        let answer = grpc::answer(context, client, activity, head, to);
+                        let answer = Box::write(room, answer);
+                        Box::into_pin(answer as Box<dyn Future<Output = ()> + Send>)
                     }
                     Accepted::Http(head) => {
                         Box::pin(router::answer_http2(context, serves, client, activity, head, to))
