@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
+use crate::readers::Runs;
 use crate::{Result, git, passes, steps, suites};
 
 /// The packages whose tests start the programs or read the files of other packages, which no
@@ -47,7 +48,7 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     if git::time_of(since).is_none() {
         return Err(format!("SINCE is {since:?}, expected a commit of this clone, such as HEAD~1"));
     }
-    let files = passes::changed_code(since)?;
+    let files = passes::changed_code(since, Runs::Everything)?;
     if files.is_empty() {
         println!(
             "No code differs from {since}. For committed changes: make test-changed SINCE=HEAD~1"

@@ -36,6 +36,7 @@ mod packaged;
 mod passes;
 mod paths;
 mod qualify;
+mod readers;
 mod reference;
 mod release;
 mod releases;

@@ -14,6 +14,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use crate::build::{self, Built, Part, TestProgram};
+use crate::readers::Runs;
 use crate::runner::{self, Settings};
 use crate::{Result, git, packaged, releases, speed, suites, tools};
 use table::{
@@ -42,6 +43,12 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
 /// The names of the long suites.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     LONG_SUITES.iter().map(|suite| suite.name)
+}
+
+/// What the long suite of this name runs.
+pub(crate) fn runs(name: &str) -> Option<Runs> {
+    let suite = LONG_SUITES.iter().find(|suite| suite.name == name)?;
+    Some(Runs::packages(suite.packages))
 }
 
 /// Runs all rounds of a suite, and returns their duration. A skipped test is a failure.

@@ -1,7 +1,7 @@
 //! The committed table with the last pass of each suite of `make qualify`.
 //!
 //! A pass belongs to a commit. It holds for the working tree as long as the two differ only in
-//! files that no test reads, so committing the table itself invalidates nothing.
+//! files that the suite does not read (readers.rs), so committing the table invalidates nothing.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,6 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use crate::readers::Runs;
 use crate::{Result, git, paths, releases};
 
 pub(crate) const FILE: &str = "tests/qualified.md";
@@ -135,24 +136,24 @@ pub(crate) fn update(
 
 impl Pass {
     /// Whether the working tree has the code that passed. False for a commit that git does not have.
-    pub(crate) fn holds(&self) -> bool {
-        changed_code(&self.commit).is_ok_and(|files| files.is_empty())
+    pub(crate) fn holds(&self, suite: Runs) -> bool {
+        changed_code(&self.commit, suite).is_ok_and(|files| files.is_empty())
     }
 }
 
-/// The files that differ between a commit and the working tree, and can change a test's result.
-pub(crate) fn changed_code(commit: &str) -> Result<Vec<String>> {
+/// The files that differ between a commit and the working tree, and can change the suite's result.
+pub(crate) fn changed_code(commit: &str, suite: Runs) -> Result<Vec<String>> {
     let mut files = git::changed_since(commit)?;
-    files.retain(|file| is_code(file));
+    files.retain(|file| is_code(file) && suite.reads(file));
     Ok(files)
 }
 
-/// When each tracked file of the code was last written. Unlike [`changed_code`], this also shows a
+/// When each tracked file that the suite reads was last written. Unlike [`changed_code`], this also shows a
 /// change that was undone.
-pub(crate) fn write_times() -> Result<BTreeMap<String, Option<SystemTime>>> {
+pub(crate) fn write_times(suite: Runs) -> Result<BTreeMap<String, Option<SystemTime>>> {
     let workspace = paths::workspace();
     let tracked = git::output(&["ls-files", "-z"])?;
-    let code = tracked.split_terminator('\0').filter(|file| is_code(file));
+    let code = tracked.split_terminator('\0').filter(|file| is_code(file) && suite.reads(file));
     let time = |file| fs::symlink_metadata(workspace.join(file)).and_then(|file| file.modified());
     Ok(code.map(|file| (file.to_owned(), time(file).ok())).collect())
 }
@@ -255,6 +256,6 @@ mod tests {
 
     #[test]
     fn a_pass_of_an_unknown_commit_does_not_hold() {
-        assert!(!pass("0123456789", 1).holds());
+        assert!(!pass("0123456789", 1).holds(Runs::Everything));
     }
 }

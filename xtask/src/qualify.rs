@@ -7,20 +7,33 @@
 use std::time::{Duration, Instant};
 
 use crate::passes::{self, Pass, Passes};
+use crate::readers::Runs;
 use crate::{Result, git, more, steps};
 
-/// The suites that are targets of `make`, by their names in the table.
-const BEFORE_LONG_SUITES: &[(&str, &[&str])] = &[("test-all", &["test-all"])];
-const AFTER_LONG_SUITES: &[(&str, &[&str])] = &[
-    ("test-profiles", &["test-profiles"]),
-    ("bench", &["bench"]),
-    ("bench-size", &["bench-size"]),
-    ("bench-faults", &["bench-faults"]),
-    ("bench-backup", &["bench-backup"]),
-    ("bench-operator", &["bench-operator"]),
+/// A suite that consists of targets of `make`.
+struct MakeSuite {
+    /// In the table.
+    name: &'static str,
+    targets: &'static [&'static str],
+    runs: Runs,
+}
+
+const fn suite(name: &'static str, targets: &'static [&'static str], runs: Runs) -> MakeSuite {
+    MakeSuite { name, targets, runs }
+}
+
+const BEFORE_LONG_SUITES: &[MakeSuite] = &[suite("test-all", &["test-all"], Runs::Everything)];
+const AFTER_LONG_SUITES: &[MakeSuite] = &[
+    suite("test-profiles", &["test-profiles"], Runs::Only(&["e2e"])),
+    // These two are commands of the member's program.
+    suite("bench", &["bench"], Runs::Only(&[])),
+    suite("bench-size", &["bench-size"], Runs::Only(&[])),
+    suite("bench-faults", &["bench-faults"], Runs::Only(&["faults"])),
+    suite("bench-backup", &["bench-backup"], Runs::Only(&["kubetest"])),
+    suite("bench-operator", &["bench-operator"], Runs::Only(&["kubetest"])),
     // The other half of `make test-kube` consists of long suites, which have their own rows.
-    ("test-kube", &["kube-scenarios"]),
-    ("test-release", &["release", "test-release"]),
+    suite("test-kube", &["kube-scenarios"], Runs::Only(&["kubecluster"])),
+    suite("test-release", &["release", "test-release"], Runs::Only(&["release"])),
 ];
 
 /// Variables of the tests that do not change what they check.
@@ -42,13 +55,14 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
     }
     let mut commit = git::commit().ok_or("a pass belongs to a commit; run this in a clone")?;
     commit.truncate(HASH_DIGITS);
-    is_checked_out(&commit)?;
+    is_checked_out(&commit, Runs::Everything)?;
 
     let wanted: Vec<&str> = match chosen {
         [] => all.clone(),
         _ => chosen.iter().map(String::as_str).collect(),
     };
-    let has_passed = |passes: &Passes, suite: &str| passes.of(suite).is_some_and(Pass::holds);
+    let has_passed =
+        |passes: &Passes, suite: &str| passes.of(suite).is_some_and(|pass| pass.holds(runs(suite)));
     let mut failed = Vec::new();
     // Every time: it is short, and reads the pages whose changes do not invalidate a pass.
     if chosen.is_empty() && make("check", &["check"]).is_err() {
@@ -60,11 +74,13 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
             continue;
         }
         println!("== qualify: {suite}");
-        let written = passes::write_times()?;
+        let runs = runs(suite);
+        is_checked_out(&commit, runs)?;
+        let written = passes::write_times(runs)?;
         let result = run(suite);
         // The result of a suite during which the code changed belongs to no commit.
-        is_checked_out(&commit)?;
-        let written_now = passes::write_times()?;
+        is_checked_out(&commit, runs)?;
+        let written_now = passes::write_times(runs)?;
         let rewritten = written.iter().find(|(file, time)| written_now.get(*file) != Some(time));
         let result = match rewritten {
             Some((file, _)) => Err(format!("{file} was written while the suite ran")),
@@ -101,22 +117,26 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
 
 /// The command that runs a suite again, also with uncommitted changes.
 fn repeat_command(suite: &str) -> String {
-    match targets_of(suite) {
-        Some(targets) => format!("`make {}`", targets.join(" ")),
+    match make_suite(suite) {
+        Some(found) => format!("`make {}`", found.targets.join(" ")),
         None if suite == "check" => "`make check`".to_owned(),
         None => format!("`make more SUITES={suite}`"),
     }
 }
 
 /// `None` for a long suite.
-fn targets_of(suite: &str) -> Option<&'static [&'static str]> {
-    let mut suites = BEFORE_LONG_SUITES.iter().chain(AFTER_LONG_SUITES);
-    suites.find(|(name, _)| *name == suite).map(|(_, targets)| *targets)
+fn make_suite(name: &str) -> Option<&'static MakeSuite> {
+    BEFORE_LONG_SUITES.iter().chain(AFTER_LONG_SUITES).find(|suite| suite.name == name)
+}
+
+fn runs(suite: &str) -> Runs {
+    let of_make = make_suite(suite).map(|found| found.runs);
+    of_make.or_else(|| more::runs(suite)).unwrap_or(Runs::Everything)
 }
 
 /// All suites, in the order of a run and of the table.
 pub(crate) fn names() -> Vec<&'static str> {
-    let of = |targets: &'static [(&'static str, &[&str])]| targets.iter().map(|(name, _)| *name);
+    let of = |suites: &'static [MakeSuite]| suites.iter().map(|suite| suite.name);
     of(BEFORE_LONG_SUITES).chain(more::names()).chain(of(AFTER_LONG_SUITES)).collect()
 }
 
@@ -142,8 +162,8 @@ fn changes_tests(variable: &str) -> bool {
     is_of_tests && !HARMLESS_VARIABLES.contains(&variable)
 }
 
-fn is_checked_out(commit: &str) -> Result<()> {
-    match passes::changed_code(commit)?.first() {
+fn is_checked_out(commit: &str, suite: Runs) -> Result<()> {
+    match passes::changed_code(commit, suite)?.first() {
         None => Ok(()),
         Some(file) => Err(format!(
             "{file} is new or has changed since the commit {commit}, to which the passes belong; \
@@ -153,8 +173,8 @@ fn is_checked_out(commit: &str) -> Result<()> {
 }
 
 fn run(suite: &str) -> Result<Duration> {
-    match targets_of(suite) {
-        Some(targets) => make(suite, targets),
+    match make_suite(suite) {
+        Some(found) => make(suite, found.targets),
         None => more::whole(suite),
     }
 }
@@ -180,7 +200,7 @@ mod tests {
         let defined: Vec<&str> =
             makefile.lines().filter_map(|line| Some(line.split_once(':')?.0)).collect();
         let suites = BEFORE_LONG_SUITES.iter().chain(AFTER_LONG_SUITES);
-        for target in suites.flat_map(|(_, targets)| *targets) {
+        for target in suites.flat_map(|suite| suite.targets) {
             assert!(defined.contains(target), "the Makefile has no target {target}");
         }
         let names = names();
