@@ -10,10 +10,12 @@
     [/\b(get(ting)? started|quickstart|tutorial)\b/i, "first cluster"],
     [/^(how (to|do i) )?set ?up( (an? )?(new )?cluster)?\W*$/i, "first cluster"],
     [/^(an? )?new cluster$/i, "first cluster"],
+    [/^(bootstrap( an?)?|(three|3)[ -](node|member)) cluster$/i, "first cluster"],
+    [/\blagging\b/i, "slow"],
     [/\bset ?up\b/i, ""],
     [/\bout of space\b/i, "full"],
     [/^install(ation)?$/i, "install quorate"],
-    [/\b(import|switch|convert)\b(?=.*\betcd\b)/i, "move migrate"],
+    [/\b(import|switch|convert|upgrade(?= from))\b(?=.*\betcd\b)/i, "move migrate"],
     [/\bdisaster recovery\b/i, "recover lost quorum restore"],
     [/^.*\b(request (timed out|took too long)|deadline exceeded)\b.*$/i, "slow requests"],
   ];
