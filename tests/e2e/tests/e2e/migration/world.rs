@@ -300,7 +300,7 @@ impl World {
         all.find(leads).ok_or_else(|| "no member leads".to_owned())
     }
 
-    fn status(&self, index: usize) -> Result<pb::StatusResponse, String> {
+    pub(super) fn status(&self, index: usize) -> Result<pb::StatusResponse, String> {
         let url = &self.members[index].client_url;
         let path = "/etcdserverpb.Maintenance/Status";
         self.dialer.call(url, path, &pb::StatusRequest::default())

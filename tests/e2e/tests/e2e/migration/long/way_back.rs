@@ -66,6 +66,11 @@ fn a_file_beyond_the_quota_blocks_the_way_out_until_it_is_defragmented() {
     world.await_version("3.7");
     let url = world.members[index].client_url.clone();
     world.dialer.fill(&url, 40, 100_000);
+    // Values that are compacted before they are written would never use disk space.
+    world.until("the values on disk", |world| match world.status(index)?.db_size {
+        bytes if bytes > 4_000_000 => Ok(()),
+        bytes => Err(format!("{bytes} bytes")),
+    });
     let etcdctl = format!("etcdctl --endpoints={url}");
     world.repeat(&format!("{etcdctl} del --prefix data/ && {etcdctl} put a b"), None);
     world.repeat(&format!("{etcdctl} compact --physical 43"), Some("has been compacted"));
