@@ -84,9 +84,14 @@ impl Generator<'_> {
         };
         let invalid = *pick(self.rng, &[&b"\xff"[..], b"\xc0\x80", b"\xed\xa0\x80", b"\xe2\x82"]);
         let parts: Vec<&[u8]> = json.split(NOT_UTF8).map(str::as_bytes).collect();
-        let mut body = parts.join(invalid);
+        let body = parts.join(invalid);
         if self.may_change_values && self.is_mistake() {
-            mutate(self.rng, &mut body);
+            let mut mutated = body.clone();
+            mutate(self.rng, &mut mutated);
+            // Only etcd would execute that request, and the states would differ.
+            if !has_exponent_without_digits(&mutated) {
+                return mutated;
+            }
         }
         body
     }
@@ -332,5 +337,38 @@ impl Generator<'_> {
     /// Rare enough that many requests have just one mistake, which no other one hides.
     fn is_mistake(&mut self) -> bool {
         self.style == Style::Hostile && self.rng.one_in(14)
+    }
+}
+
+/// Whether a string begins with a number, an exponent without digits, and a separator. etcd reads
+/// `"100e/2"` as 100, which `protojson` rejects since v1.36.12, as Quorate does.
+fn has_exponent_without_digits(body: &[u8]) -> bool {
+    let string_at = |at: usize| {
+        serde_json::Deserializer::from_slice(&body[at..]).into_iter::<String>().next()?.ok()
+    };
+    (0..body.len()).filter(|&at| body[at] == b'"').filter_map(string_at).any(|text| {
+        let Some((mantissa, exponent)) = text.split_once(['e', 'E']) else {
+            return false;
+        };
+        let digits = exponent.strip_prefix(['+', '-']).unwrap_or(exponent);
+        mantissa.parse::<f64>().is_ok()
+            && digits.starts_with(|char: char| !char.is_ascii_alphanumeric())
+    })
+}
+
+#[test]
+fn an_exponent_without_digits_is_found_in_every_spelling() {
+    for (number, is_found) in [
+        (r#""100e/2""#, true),
+        (r#""-1.0E 2""#, true),
+        (r#""0e+,""#, true),
+        (r#""1\u0065\u002f2""#, true),
+        (r#""100e-2""#, false),
+        (r#""1e2,""#, false),
+        (r#""1e""#, false),
+        (r#""e/""#, false),
+    ] {
+        let body = format!(r#"{{"x":"\"","ID":{number}}}"#);
+        assert_eq!(has_exponent_without_digits(body.as_bytes()), is_found, "{body}");
     }
 }

@@ -67,6 +67,8 @@ fn the_gateways_differ_in_limits_web_pages_and_unusual_headers() {
     differs(put(&format!("[{}1]", "1,".repeat(500_000))), [200, 400], "JSON values");
     differs(put(&format!("\"{}\"", "x".repeat(7 << 20))), [200, 429], "--max-request-bytes");
     differs(Request::post("/v3/lease/keepalive", r#"{"ID":"x"}"#), [200, 400], "JSON");
+    // Invalid JSON for a number, which etcd's version of `protojson` lets pass.
+    differs(Request::post("/v3/lease/timetolive", r#"{"ID":"100e/2"}"#), [200, 400], "an integer");
     let counts = pair.send(&Request::post("/v3/kv/range", r#"{"key":"YQ=="}"#));
     assert_eq!(counts.map(|response| response.json()["count"].clone()), [json!("1"), json!(null)]);
 
