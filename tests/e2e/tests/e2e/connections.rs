@@ -261,14 +261,14 @@ fn a_connection_survives_bursts_of_small_frames_resets_and_errors() {
     assert!(created.iter().all(|response| response.created));
 
     // Calls time out while the member is paused.
-    member.signal(Signal::STOP);
+    member.pause();
     let mut burst = Burst::default();
     for call in 0..TIMED_OUT {
         let stream = 7 + 2 * call;
         burst = burst.call(stream, RANGE).frame(RST_STREAM, 0, stream, &CANCEL);
     }
     connection.send(burst);
-    member.signal(Signal::CONT);
+    member.resume();
 
     // Values are too large, and the client receives the error while it is still sending.
     let first = 7 + 2 * TIMED_OUT;

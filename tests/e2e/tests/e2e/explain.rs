@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use serde_json::Value;
-use testkit::{Cluster, Kind, Signal, Spec, eventually, quorate, report_skipped_test};
+use testkit::{Cluster, Kind, Spec, eventually, quorate, report_skipped_test};
 
 use crate::load::runtime;
 
@@ -133,7 +133,7 @@ fn findings_from_a_healthy_cluster_to_the_loss_of_its_quorum() {
     let leader = cluster.leader();
     let failed = (leader + 1) % 3;
     let other = (leader + 2) % 3;
-    cluster.members[failed].signal(Signal::STOP);
+    cluster.members[failed].pause();
     let leader_endpoint = cluster.members[leader].endpoint();
     let began = Instant::now();
     let report = json(&["--endpoints", &leader_endpoint, "--timeout", "700"]);

@@ -9,9 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use testkit::pki::{Authority, Files, Request};
 use testkit::ports::free;
-use testkit::{
-    Cluster, Etcdctl, Kind, Signal, Spec, eventually, quorate, report_skipped_test, tool,
-};
+use testkit::{Cluster, Etcdctl, Kind, Spec, eventually, quorate, report_skipped_test, tool};
 
 use crate::tls::secure;
 
@@ -196,7 +194,7 @@ fn a_learner_a_moved_member_and_a_dead_one_are_found_through_one_endpoint() {
     assert_eq!(dead["methods"], json!([{"method": "in-place", "possible": false}]));
 
     // The kernel still accepts the connections of a stopped process.
-    cluster.members[0].signal(Signal::STOP);
+    cluster.members[0].pause();
     let silent = until(&cluster, &["--timeout=200"], "1 unknown: no_answer");
     let message = string(&finding(&silent, "no_answer")["message"]);
     assert!(message.ends_with("no answer within 200ms"), "{message}");

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use testkit::{
-    Cluster, Kind, Member, Signal, Spec, eventually, metric, quorate, report_skipped_test, tool,
+    Cluster, Kind, Member, Spec, eventually, metric, quorate, report_skipped_test, tool,
 };
 
 use crate::api::wire::http1;
@@ -362,7 +362,7 @@ fn a_long_start_shows_its_progress_on_the_metrics_port() {
     // A member that is never started reserves a port.
     let metrics = cluster.add_member(Kind::Quorate, &[]).endpoint();
     cluster.members[0].terminate();
-    cluster.members[2].signal(Signal::STOP);
+    cluster.members[2].pause();
     let member = &mut cluster.members[0];
     member.flags.push(format!("--listen-metrics-urls=http://{metrics}"));
     member.spawn();

@@ -215,10 +215,14 @@ fn program(name: &str) -> Option<std::path::PathBuf> {
 
 /// Makes these members, which have `--snapshot-count=5`, drop the entries that another one lacks.
 fn outrun_the_log(members: &[Member]) {
-    const SAVED: &str = "saved snapshot to disk";
-    let count = |member: &Member| member.log_text().matches(SAVED).count();
+    // etcd keeps its entries for 30 s after it has sent a snapshot to any slow follower.
+    let count = |member: &Member| {
+        let log = member.log_text();
+        let skipped = log.matches("skip compaction since there is an inflight snapshot").count();
+        log.matches("saved snapshot to disk").count().saturating_sub(skipped)
+    };
     let before: Vec<usize> = members.iter().map(count).collect();
-    eventually("three snapshots", PATIENCE, || {
+    eventually("three compactions of the log", PATIENCE, || {
         // A deletion is also accepted during the alarm NOSPACE.
         for _ in 0..5 {
             let request = delete("none", "").encode_to_vec();

@@ -5,9 +5,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-use testkit::{
-    Cluster, Kind, Member, Process, Signal, Spec, eventually, metric, report_skipped_test,
-};
+use testkit::{Cluster, Kind, Member, Process, Spec, eventually, metric, report_skipped_test};
 use tonic::Code;
 
 use super::compared::{next, observe};
@@ -153,7 +151,7 @@ fn a_member_that_falls_behind_grants_the_lock_only_to_its_present_holder() {
     let mut observer = observe(&behind, "l").ok();
     next(&mut observer).expect("the first leader");
 
-    paused.signal(Signal::STOP);
+    paused.pause();
     client.unlock("l/1").ok();
     // More messages than the leader sends without a response.
     for _ in 0..300 {
@@ -167,7 +165,7 @@ fn a_member_that_falls_behind_grants_the_lock_only_to_its_present_holder() {
     }
     let etcdctl = cluster.members[leader].etcdctl();
     etcdctl.ok(&["compact", "--physical", &revision.to_string()]);
-    paused.signal(Signal::CONT);
+    paused.resume();
 
     assert_eq!(expired.error(), unknown("election: session is expired"));
     holder.ok();

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use serde_json::Value;
-use testkit::{Cluster, Kind, Signal, Spec, eventually, report_skipped_test};
+use testkit::{Cluster, Kind, Spec, eventually, report_skipped_test};
 
 use super::{Line, MISSING, PATIENCE, SECRET, on_both, text};
 use crate::leases::move_leader;
@@ -135,9 +135,9 @@ fn requests(cluster: &Cluster) {
 fn short_stall(cluster: &Cluster) {
     eventually("a late heartbeat", PATIENCE, || {
         let leader = &cluster.members[cluster.leader()];
-        leader.signal(Signal::STOP);
+        leader.pause();
         std::thread::sleep(Duration::from_millis(400));
-        leader.signal(Signal::CONT);
+        leader.resume();
         leader.etcdctl().run(&["get", "read"]);
         logged(cluster, LATE_HEARTBEAT)
     });
@@ -148,14 +148,14 @@ fn short_stall(cluster: &Cluster) {
 pub(super) fn loss_of_quorum(cluster: &Cluster, message: &str) {
     let leader = cluster.leader();
     let [leader, paused, alone] = [0, 1, 2].map(|offset| &cluster.members[(leader + offset) % 3]);
-    leader.signal(Signal::STOP);
-    paused.signal(Signal::STOP);
+    leader.pause();
+    paused.pause();
     eventually("a member without a leader", PATIENCE, || {
         alone.etcdctl().run(&["--command-timeout=1s", "get", "read"]);
         logged(cluster, message)?;
         logged(cluster, "raft.node: # lost leader # at term #")
     });
-    paused.signal(Signal::CONT);
+    paused.resume();
     let read = |member: &testkit::Member| {
         eventually("a read", PATIENCE, || {
             let output = member.etcdctl().run(&["--command-timeout=1s", "get", "read"]);
@@ -164,7 +164,7 @@ pub(super) fn loss_of_quorum(cluster: &Cluster, message: &str) {
         });
     };
     read(alone);
-    leader.signal(Signal::CONT);
+    leader.resume();
     read(leader);
 }
 
