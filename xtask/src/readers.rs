@@ -2,7 +2,7 @@
 //!
 //! The whole gate takes many hours, so the correction of one test must not repeat the suites that
 //! do not run it. Only the sources of test programs and the pages are told apart. Every suite reads
-//! every other file: the product, the manifests, the harness, the tools and xtask.
+//! every other file: the product, the manifests, the harness, the tools and the rest of xtask.
 
 /// The folders of `tests/` whose programs a suite runs.
 #[derive(Clone, Copy, Debug)]
@@ -16,6 +16,7 @@ pub(crate) enum Runs {
 const READERS: &[(&str, &[&str])] = &[
     ("README.md", &["e2e"]),
     ("docs/", &["e2e", "kubetest", "release"]),
+    ("node/crates/tls/tests/", &[]),
     ("tests/conformance/exceptions.yaml", &["conformance"]),
     ("tests/conformance/tests/", &["conformance"]),
     ("tests/e2e/tests/e2e/migration/clients.rs", &["e2e", "kubetest"]),
@@ -27,6 +28,8 @@ const READERS: &[(&str, &[&str])] = &[
     ("tests/release/", &["release"]),
     ("tests/robustness/tests/", &["robustness"]),
     ("tests/sim/src/", &["sim"]),
+    // This file decides which suites run again, and nothing about how they run.
+    ("xtask/src/readers.rs", &[]),
 ];
 
 impl Runs {
@@ -61,6 +64,8 @@ mod tests {
     fn every_suite_reads_the_product_and_what_the_tests_share() {
         for file in [
             "node/src/main.rs",
+            "node/crates/tls/src/lib.rs",
+            "node/crates/tls/testdata/accepted-by-etcd/ca-true.pem",
             "operator/src/lib.rs",
             "charts/quorate/values.yaml",
             "Cargo.lock",
@@ -79,6 +84,9 @@ mod tests {
         assert!(Runs::packages(&["e2e"]).reads(test));
         assert!(!Runs::packages(&["kubetest"]).reads(test));
         assert!(Runs::packages(&[]).reads(test) && Runs::packages(&["planner"]).reads(test));
+        let of_crate = "node/crates/tls/tests/handshakes.rs";
+        assert!(!Runs::packages(&["e2e"]).reads(of_crate));
+        assert!(Runs::packages(&[]).reads(of_crate) && Runs::packages(&["tls"]).reads(of_crate));
     }
 
     /// Finds the paths in the sources of `tests/`, such as those of `#[path]` and `include_str!`.
