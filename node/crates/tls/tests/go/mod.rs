@@ -25,6 +25,10 @@ const STRICTER: [&str; 5] = [
     "more than a million comparisons",
 ];
 
+/// Go's search has ended at its limit. In the few certificates of a random case, that is no verdict:
+/// Go does not notice a loop of authorities with one name and key if only some have alternative names.
+const GAVE_UP: &str = "signature check attempts limit reached";
+
 /// Go dials at once, unless it has crashed.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -49,6 +53,21 @@ async fn random_certificates_and_keys_are_judged_as_by_go() {
     for seed in testplatform::seeds(0..500) {
         assert!(go.compare(&format!("random {seed}")).await);
     }
+    go.assert_agreement();
+}
+
+/// The issuer of the leaf has three certificates, two of which form the loop of [`GAVE_UP`] with those
+/// of another authority. The third is signed by the trusted root.
+#[tokio::test]
+async fn a_valid_chain_is_found_behind_a_loop_of_authorities() {
+    let Some(mut go) = Go::start("a_valid_chain_is_found_behind_a_loop_of_authorities") else {
+        return;
+    };
+    const ID: &str = "random 16333463378";
+    let case = go.generate(ID);
+    assert!(text(&case["name"]).ends_with("cross-signed"), "the generator has changed: {case}");
+    assert_eq!(go.verify(&case).await, [("client", Ok(())), ("server", Ok(()))]);
+    assert!(go.compare(ID).await);
     go.assert_agreement();
 }
 
@@ -122,12 +141,17 @@ impl Go {
         })
     }
 
-    /// Compares the verdicts on a case. Returns false if there is no such case.
-    async fn compare(&mut self, id: &str) -> bool {
+    /// Writes the files of a case, and returns its description with Go's verdicts.
+    fn generate(&mut self, id: &str) -> Value {
         self.command(id);
         let mut line = String::new();
         self.output.read_line(&mut line).expect("a line");
-        let case: Value = serde_json::from_str(&line).expect("a case");
+        serde_json::from_str(&line).expect("a case")
+    }
+
+    /// Compares the verdicts on a case. Returns false if there is no such case.
+    async fn compare(&mut self, id: &str) -> bool {
+        let case = self.generate(id);
         if case.is_null() {
             return false;
         }
@@ -141,6 +165,8 @@ impl Go {
             match (own, go.is_empty()) {
                 (Ok(()), true) | (Err(_), false) => {}
                 (Err(_), true) if !stricter.is_empty() => self.stricter.extend(stricter),
+                // The listed cases test the limit itself.
+                (Ok(()), false) if id.starts_with("random") && go.contains(GAVE_UP) => {}
                 (own, _) => self.differences.push(format!(
                     "{id}, {role}: here {own:?}, in Go {go:?}: {}",
                     text(&case["name"])
