@@ -1,4 +1,5 @@
-//! h2spec, the conformance suite of HTTP/2: Quorate passes each case that etcd passes.
+//! h2spec, the conformance suite of HTTP/2: Quorate passes each case that etcd passes, except
+//! [`HEADERS_AFTER_RESET`].
 
 use std::collections::BTreeSet;
 
@@ -8,6 +9,16 @@ use crate::connections::raw::{Port, Server};
 /// Some cases depend on whether the response overtakes the next frame. A case counts as a difference
 /// if it is one in each of these runs.
 const RUNS: usize = 3;
+
+/// grpc-go closes a connection one second after its GOAWAY. h2spec must wait longer for a frame, or
+/// etcd passes such cases by chance.
+const FRAME_TIMEOUT: &str = "--timeout=2";
+
+/// A port only for gRPC has rejected h2spec's request, and so has reset the stream, when these
+/// headers arrive. grpc-go then ends the connection. Quorate resets the stream with PROTOCOL_ERROR
+/// and keeps the connection. h2spec follows RFC 7540; RFC 9113 §5.1 does not require STREAM_CLOSED.
+const HEADERS_AFTER_RESET: (&str, &str) =
+    ("http2/5.1", "closed: Sends a HEADERS frame after sending RST_STREAM frame");
 
 #[test]
 fn a_plain_port_passes_what_etcd_passes() {
@@ -45,6 +56,9 @@ fn compare(port: Port) {
     eprintln!("h2spec, {port:?}: etcd passes {}, Quorate {}", etcd.len(), quorate.len());
     assert!(etcd.len() > 50, "etcd passes only {etcd:#?}");
     let mut differences = &etcd - &quorate;
+    if port == Port::TlsOnlyGrpc {
+        differences.retain(|(section, case)| (&**section, &**case) != HEADERS_AFTER_RESET);
+    }
     for _ in 1..RUNS {
         if !differences.is_empty() {
             let [etcd, quorate] = run(&differences.iter().map(|case| case.0.as_str()).collect());
@@ -62,7 +76,7 @@ fn passed(h2spec: &Path, server: &Server, sections: &BTreeSet<&str>) -> BTreeSet
     let mut command = Command::new(h2spec);
     command
         .args(["--host=127.0.0.1", "--port", port, "--path=/version"])
-        .args(["--strict", "--timeout=1", "--insecure"])
+        .args(["--strict", FRAME_TIMEOUT, "--insecure"])
         .args(url.starts_with("https").then_some("--tls"))
         .arg("--junit-report")
         .arg(report.path());
