@@ -74,6 +74,7 @@ fn judge(kinds: &[Kind], steps: usize) {
             client: Client::connect(&cluster.members[0].endpoint()),
             model: Model::new(Deviations::of(kinds[0])),
             watches: Vec::new(),
+            has_watch_outlived_permission: false,
         };
         session.run(seed, steps);
         for other in &cluster.members[1..] {
@@ -83,6 +84,7 @@ fn judge(kinds: &[Kind], steps: usize) {
         // Other seeds need not meet the rare ones.
         if seed == 0 && steps == STEPS {
             assert_eq!(unseen, BTreeSet::new(), "listed, but not met");
+            assert!(session.has_watch_outlived_permission, "every such watch has ended");
         }
     }
 }
@@ -91,6 +93,7 @@ struct Session {
     client: Client,
     model: Model,
     watches: Vec<Watch>,
+    has_watch_outlived_permission: bool,
 }
 
 impl Session {
@@ -101,12 +104,14 @@ impl Session {
             if number == steps / 2 {
                 self.client.enable_auth();
                 self.model.permissions.is_enabled = true;
+                self.note_permissions();
             }
             match generator.step(&self.model) {
                 (caller, Step::Call(request)) => self.call(caller, &request),
                 (caller, Step::Watch(request)) => {
                     if self.watches.len() == WATCHES_MAX {
-                        self.watches.remove(0).close(&self.model);
+                        self.has_watch_outlived_permission |=
+                            self.watches.remove(0).close(&self.model);
                     }
                     let watch = Watch::create(&self.client, &self.model, caller, request);
                     self.watches.extend(watch);
@@ -114,7 +119,13 @@ impl Session {
             }
         }
         for watch in self.watches.drain(..) {
-            watch.close(&self.model);
+            self.has_watch_outlived_permission |= watch.close(&self.model);
+        }
+    }
+
+    fn note_permissions(&mut self) {
+        for watch in &mut self.watches {
+            watch.note_permission(&self.model);
         }
     }
 
@@ -125,7 +136,7 @@ impl Session {
         if matches!(request, Request::Compact(_)) {
             // A compaction may cancel a watch that is behind, and removes previous values.
             for watch in self.watches.extract_if(.., |watch| watch.may_be_behind) {
-                watch.close(&self.model);
+                self.has_watch_outlived_permission |= watch.close(&self.model);
             }
             for watch in &mut self.watches {
                 watch.receive_events(&self.model);
@@ -146,6 +157,7 @@ impl Session {
             "at revision {revision}, compacted to {compacted}, with {:?}\n{caller:?}: {request:?}\nthe member: {seen:?}\nthe model:  {expected:?}",
             self.model.permissions
         );
+        self.note_permissions();
     }
 
     /// Checks that another member has the same history and the same roles.
