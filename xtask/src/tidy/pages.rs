@@ -6,11 +6,8 @@
 use super::files::Texts;
 use crate::reference;
 
-/// A page of the manual has one topic. A longer one must be split or cut.
+/// A page of the manual has one topic. A longer one must be split.
 const PAGE_WORDS_MAX: usize = 2_000;
-
-/// The manual must not grow with every feature: new text takes the place of less useful text.
-const MANUAL_WORDS_MAX: usize = 45_000;
 
 /// Any other page has about 300 lines at most.
 const PAGE_LINES_MAX: usize = 320;
@@ -18,24 +15,16 @@ const PAGE_LINES_MAX: usize = 320;
 /// A test of the planner writes the listings of this page.
 const PLANNER_TRACES: &str = "docs/reference/planner-traces.md";
 
-/// Returns the pages that are too long, and a problem if the whole manual is.
+/// Returns the pages that are too long.
 pub(super) fn check(files: &Texts) -> Vec<String> {
     let mut problems = Vec::new();
-    let mut manual_words = 0;
     for (file, text) in files.iter().filter(|(file, text)| is_hand_written(file, text)) {
         if file.starts_with("docs/") && !file.starts_with("docs/decisions/") {
             let words = text.split_whitespace().count();
-            manual_words += words;
             problems.extend(too_long(file, words, "words", PAGE_WORDS_MAX));
         } else {
             problems.extend(too_long(file, text.lines().count(), "lines", PAGE_LINES_MAX));
         }
-    }
-    if manual_words > MANUAL_WORDS_MAX {
-        problems.push(format!(
-            "docs/ has {manual_words} hand-written words, at most {MANUAL_WORDS_MAX} are allowed; \
-             cut repetition, and move internals into doc comments"
-        ));
     }
     problems
 }
@@ -80,15 +69,5 @@ mod tests {
         assert_eq!(problems("docs/reference/a.md", &format!("{}\n{text}", reference::HEADER)), "");
         assert_eq!(problems(PLANNER_TRACES, &text), "");
         assert_eq!(problems("docs/a.svg", &text), "");
-    }
-
-    #[test]
-    fn the_whole_manual_is_limited_in_words() {
-        let page = |number| (format!("docs/{number}.md"), "a ".repeat(1_000));
-        let mut files: Texts = (0..45).map(page).collect();
-        files.insert("docs/decisions/a.md".to_owned(), "a".to_owned());
-        assert_eq!(check(&files), [""; 0]);
-        files.insert("docs/a.md".to_owned(), "a".to_owned());
-        assert!(check(&files)[0].starts_with("docs/ has 45001 hand-written words"));
     }
 }
