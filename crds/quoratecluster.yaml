@@ -489,11 +489,11 @@ spec:
                       reason: FieldValueInvalid
                       rule: self.matches(r'^[a-z0-9]([a-zA-Z0-9._:/-]*[a-z0-9])?$')
                   tag:
-                    description: 'Tag of the image, such as 0.2.0-patched. The image must contain the version of the spec. Default: that version.'
+                    description: 'Tag of the image, such as 0.3.0-patched. The image must contain the version of the spec. Default: that version.'
                     maxLength: 128
                     type: string
                     x-kubernetes-validations:
-                    - message: image.tag must be only the tag, of letters, digits, _ . and -, such as 0.2.0-patched
+                    - message: image.tag must be only the tag, of letters, digits, _ . and -, such as 0.3.0-patched
                       reason: FieldValueInvalid
                       rule: self.matches(r'^[a-zA-Z0-9_][a-zA-Z0-9._-]*$')
                 type: object
@@ -4427,11 +4427,11 @@ spec:
                   reason: FieldValueInvalid
                   rule: '!has(self.issuerRef) || !has(self.serverSecretName)'
               version:
-                description: Version of Quorate, such as 0.2.0, which is also the default tag of the image. A change restarts the members one by one, the leader last. An upgrade may skip no minor version.
+                description: Version of Quorate, such as 0.3.0, which is also the default tag of the image. A change restarts the members one by one, the leader last. An upgrade may skip no minor version.
                 maxLength: 20
                 type: string
                 x-kubernetes-validations:
-                - message: version must be three numbers without a v or a suffix, such as 0.2.0; put another tag into image.tag
+                - message: version must be three numbers without a v or a suffix, such as 0.3.0; put another tag into image.tag
                   reason: FieldValueInvalid
                   rule: self.matches(r'^(0|[1-9][0-9]{0,5})\.(0|[1-9][0-9]{0,5})\.(0|[1-9][0-9]{0,5})$')
             required:
@@ -5083,7 +5083,7 @@ spec:
                             pattern: ^[a-z0-9]([a-zA-Z0-9._:/-]*[a-z0-9])?$
                             type: string
                           tag:
-                            description: 'Tag of the image, such as 0.2.0-patched. The image must contain the version of the spec. Default: that version.'
+                            description: 'Tag of the image, such as 0.3.0-patched. The image must contain the version of the spec. Default: that version.'
                             maxLength: 128
                             pattern: ^[a-zA-Z0-9_][a-zA-Z0-9._-]*$
                             type: string

@@ -1,6 +1,6 @@
 # The image of a member, for container build tools:
 #
-#   docker build -f images/quorate.Containerfile -t ghcr.io/quorate/quorate:0.2.0 \
+#   docker build -f images/quorate.Containerfile -t ghcr.io/quorate/quorate:0.3.0 \
 #     --build-arg COMMIT=$(git rev-parse HEAD) .
 #   docker buildx build --platform linux/amd64,linux/arm64 -f images/quorate.Containerfile .
 #
@@ -23,7 +23,7 @@ ENV RUSTUP_TOOLCHAIN=${RUST_VERSION}
 WORKDIR /src
 COPY . .
 # Raised for tests of upgrades.
-ARG QUORATE_VERSION=0.2.0
+ARG QUORATE_VERSION=0.3.0
 # The build context does not contain .git.
 ARG COMMIT=unknown
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
@@ -37,7 +37,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     && ln -s quorate /out/bin/etcd
 
 FROM ${BASE_IMAGE}
-ARG QUORATE_VERSION=0.2.0
+ARG QUORATE_VERSION=0.3.0
 ARG COMMIT=unknown
 LABEL org.opencontainers.image.title="quorate" \
       org.opencontainers.image.description="A replicated key-value store that speaks etcd v3." \

@@ -130,7 +130,7 @@ spec:
                         pattern: ^[a-z0-9]([a-zA-Z0-9._:/-]*[a-z0-9])?$
                         type: string
                       tag:
-                        description: 'Tag of the image, such as 0.2.0-patched. The image must contain the version of the spec. Default: that version.'
+                        description: 'Tag of the image, such as 0.3.0-patched. The image must contain the version of the spec. Default: that version.'
                         maxLength: 128
                         pattern: ^[a-zA-Z0-9_][a-zA-Z0-9._-]*$
                         type: string

@@ -120,7 +120,7 @@ pub struct QuorateClusterSpec {
     #[schemars(range(min = 0, max = REPLICAS_MAX))]
     pub replicas: i32,
 
-    /// Version of Quorate, such as 0.2.0, which is also the default tag of the image. A change restarts the members one by one, the leader last. An upgrade may skip no minor version.
+    /// Version of Quorate, such as 0.3.0, which is also the default tag of the image. A change restarts the members one by one, the leader last. An upgrade may skip no minor version.
     #[schemars(
         regex(pattern = r"^(0|[1-9][0-9]{0,5})\.(0|[1-9][0-9]{0,5})\.(0|[1-9][0-9]{0,5})$"),
         length(max = 20)

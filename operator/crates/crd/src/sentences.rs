@@ -15,13 +15,13 @@ const BYTES: &str =
 const FIELDS: [(&str, &str); 15] = [
     (
         "version",
-        "three numbers without a v or a suffix, such as 0.2.0; put another tag into image.tag",
+        "three numbers without a v or a suffix, such as 0.3.0; put another tag into image.tag",
     ),
     (
         "image.repository",
         "a repository in lower case, without a scheme, a tag or a digest, such as registry.example/quorate",
     ),
-    ("image.tag", "only the tag, of letters, digits, _ . and -, such as 0.2.0-patched"),
+    ("image.tag", "only the tag, of letters, digits, _ . and -, such as 0.3.0-patched"),
     (
         "image.digest",
         "sha256: and 64 hexadecimal digits in lower case, without the repository and the @",

@@ -130,7 +130,7 @@ pub struct Image {
     )]
     pub repository: Option<String>,
 
-    /// Tag of the image, such as 0.2.0-patched. The image must contain the version of the spec. Default: that version.
+    /// Tag of the image, such as 0.3.0-patched. The image must contain the version of the spec. Default: that version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[a-zA-Z0-9_][a-zA-Z0-9._-]*$"), length(max = 128))]
     pub tag: Option<String>,
