@@ -12,6 +12,12 @@ pub(crate) fn apply() -> rpc::ProcessLimits {
     if memory_bytes.is_none() {
         tracing::warn!("the memory of this machine is unknown: 2 GiB are assumed");
     }
+    if !platform::can_find_cold_pages() {
+        tracing::info!(
+            "a filter of system calls forbids mincore, so a read that waits for the disk can delay \
+             other clients; to permit it, add SystemCallFilter=mincore to the unit"
+        );
+    }
     rpc::ProcessLimits { open_files: Some(open_files), memory_bytes }
 }
 
@@ -26,31 +32,21 @@ pub(crate) fn physical_bytes() -> u64 {
     memory_bytes(Path::new("/"), None).unwrap_or(u64::MAX)
 }
 
-/// The memory that this process may use: that of the machine, of its container, or `GOMEMLIMIT`,
+/// The memory that this process may use: that of the machine, of its control groups, or `GOMEMLIMIT`,
 /// which is how etcd is configured. The smallest counts. `root` is the root directory.
 fn memory_bytes(root: &Path, go_limit: Option<&str>) -> Option<u64> {
-    let read = |path: &str| std::fs::read_to_string(root.join(path)).ok();
-    let machine = read("proc/meminfo").and_then(|text| {
+    let machine = std::fs::read_to_string(root.join("proc/meminfo")).ok().and_then(|text| {
         let line = text.lines().find(|line| line.starts_with("MemTotal:"))?;
         let kib: u64 = line.split_whitespace().nth(1)?.parse().ok()?;
         Some(kib * 1024)
     });
-    // In a container its own group is usually the root of the mounted hierarchy.
-    let groups = read("proc/self/cgroup").unwrap_or_default();
-    let group = |name: &str| {
-        let mut lines = groups.lines().filter_map(|line| line.split_once(':'));
-        let path = lines.find_map(|(_, line)| line.strip_prefix(name)?.strip_prefix(":/"));
-        path.unwrap_or_default()
-    };
-    // Version 2 of control groups, then version 1.
-    let files = [
-        "sys/fs/cgroup/memory.max".to_owned(),
-        format!("sys/fs/cgroup/{}/memory.max", group("")),
-        "sys/fs/cgroup/memory/memory.limit_in_bytes".to_owned(),
-        format!("sys/fs/cgroup/memory/{}/memory.limit_in_bytes", group("memory")),
-    ];
+    // Version 2 of control groups, then version 1. Above `memory.high` the kernel all but stops a
+    // process that has nothing to reclaim.
+    let names = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+    let groups = platform::cgroup_directories(root, "memory").unwrap_or_default();
+    let files = groups.iter().flat_map(|group| names.map(|name| group.join(name)));
     // Without a limit the file contains "max".
-    let limits = files.iter().filter_map(|file| read(file)?.trim().parse().ok());
+    let limits = files.filter_map(|file| std::fs::read_to_string(file).ok()?.trim().parse().ok());
     let go_limit = go_limit.and_then(go_bytes);
     limits.chain(machine).chain(go_limit).min()
 }
@@ -88,7 +84,12 @@ mod tests {
         write("proc/self/cgroup", "0::/system.slice/q.service\n");
         write("sys/fs/cgroup/system.slice/q.service/memory.max", "5000\n");
         assert_eq!(memory_bytes(&root, None), Some(5000));
-        write("proc/self/cgroup", "9:memory:/pod\n0::/\n");
+        write("sys/fs/cgroup/system.slice/memory.max", "4900\n");
+        write("sys/fs/cgroup/other.slice/memory.max", "1\n");
+        assert_eq!(memory_bytes(&root, None), Some(4900));
+        write("sys/fs/cgroup/system.slice/memory.high", "4800\n");
+        assert_eq!(memory_bytes(&root, None), Some(4800));
+        write("proc/self/cgroup", "9:memory:/pod/member\n0::/\n");
         write("sys/fs/cgroup/memory/pod/memory.limit_in_bytes", "4500\n");
         assert_eq!(memory_bytes(&root, None), Some(4500));
         assert_eq!(memory_bytes(&root, Some("4KiB")), Some(4096));

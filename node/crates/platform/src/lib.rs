@@ -15,9 +15,12 @@
 //! `MemDisk` and `ManualClock` are in the crate `testplatform`, which no released program contains.
 //!
 //! This crate contains no file formats and no paths, does not log, and is not async: all calls
-//! block. Unsafe code is limited to `mmap.rs`, and to the calls in `file_calls.rs`, `memory.rs`,
-//! `tcp.rs` and `time_zone.rs` that rustix does not have.
+//! block. Unsafe code is limited to `mmap.rs`, and to the calls in `call_filter.rs`,
+//! `file_calls.rs`, `memory.rs`, `tcp.rs` and `time_zone.rs` that rustix does not have.
 
+#[expect(unsafe_code, reason = "rustix has neither fork nor mincore")]
+mod call_filter;
+mod cgroup;
 mod clock;
 mod cold;
 mod disk;
@@ -33,6 +36,8 @@ mod tcp;
 mod time_zone;
 mod turns;
 
+pub use call_filter::can_find_cold_pages;
+pub use cgroup::cgroup_directories;
 pub use clock::{Clock, RealClock};
 pub use cold::{ColdRead, Evictions, take_disk_waits, without_disk};
 pub use disk::{
@@ -44,6 +49,7 @@ pub use mmap::install_fault_handler;
 pub use open_files::raise_open_files;
 pub use real::RealDisk;
 pub use rng::{RealRng, Rng, SeededRng};
+pub use rustix::param::page_size;
 pub use space::free_bytes;
 pub use tcp::{TcpCounters, tcp_counters};
 pub use time_zone::local_offset_seconds;

@@ -18,6 +18,8 @@ use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 use rustix::mm::{self, Advice, MapFlags, ProtFlags};
 use rustix::param::page_size;
 
+use crate::call_filter::can_find_cold_pages;
+
 /// The kernel reads only a limited part of one request ahead, which depends on the device.
 const READ_AHEAD_BYTES: usize = 256 << 10;
 
@@ -84,6 +86,9 @@ impl MappedRegion {
 
     /// See [`crate::Mapping::missing`].
     pub(crate) fn missing(&self, bytes: Range<u64>) -> Vec<Range<u64>> {
+        if !can_find_cold_pages() {
+            return Vec::new();
+        }
         let (mut start, pages) = self.pages(bytes);
         let size = page_size();
         // After an error all pages count as present.

@@ -13,7 +13,7 @@ const DATA_SEGS_OUT: usize = 156;
 const DSACK_DUPS: usize = 216;
 const INFO_BYTES: usize = DSACK_DUPS + 4;
 
-/// What a connection has sent since it was opened.
+/// What a connection has sent since it was opened. A counter that an old kernel lacks stays 0.
 #[derive(Debug, Clone, Copy)]
 pub struct TcpCounters {
     /// Segments with data, including retransmissions.
@@ -28,7 +28,7 @@ pub struct TcpCounters {
     pub silence: Option<Duration>,
 }
 
-/// Reads `TCP_INFO`. `None` for another kind of socket, and before Linux 4.19.
+/// Reads `TCP_INFO`. `None` for another kind of socket.
 #[expect(unsafe_code, reason = "rustix has no TCP_INFO")]
 pub fn tcp_counters(socket: BorrowedFd<'_>) -> Option<TcpCounters> {
     let mut info = [0_u8; INFO_BYTES];
@@ -38,18 +38,26 @@ pub fn tcp_counters(socket: BorrowedFd<'_>) -> Option<TcpCounters> {
     let result = unsafe {
         libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, buffer, &mut len)
     };
-    if result != 0 || (len as usize) < INFO_BYTES {
+    if result != 0 {
         return None;
     }
-    let counter = |offset: usize| info[offset..].first_chunk().copied().map(u32::from_ne_bytes);
+    parse(info.get(..len as usize)?)
+}
+
+fn parse(info: &[u8]) -> Option<TcpCounters> {
+    let counter =
+        |offset: usize| info.get(offset..)?.first_chunk().copied().map(u32::from_ne_bytes);
+    let since_acknowledgement = Duration::from_millis(counter(LAST_ACK_RECV)?.into());
     // The probes of a receiver that does not read are far apart, and the last one may be on its way.
     let is_silent = info[RETRANSMITS].max(info[PROBES]) > 1;
-    let since_acknowledgement = Duration::from_millis(counter(LAST_ACK_RECV)?.into());
+    // Before Linux 4.19 a needless retransmission cannot be distinguished from a loss, so none counts.
+    let (resent, duplicates) = counter(TOTAL_RETRANS).zip(counter(DSACK_DUPS)).unwrap_or_default();
+    let acknowledged = info.get(BYTES_ACKED..).and_then(<[u8]>::first_chunk).copied();
     Some(TcpCounters {
-        sent: counter(DATA_SEGS_OUT)?,
-        resent: counter(TOTAL_RETRANS)?,
-        duplicates: counter(DSACK_DUPS)?,
-        acknowledged_bytes: u64::from_ne_bytes(*info[BYTES_ACKED..].first_chunk()?),
+        sent: counter(DATA_SEGS_OUT).unwrap_or(0),
+        resent,
+        duplicates,
+        acknowledged_bytes: acknowledged.map_or(0, u64::from_ne_bytes),
         timeouts: info[RETRANSMITS],
         silence: is_silent.then_some(since_acknowledgement),
     })
@@ -65,6 +73,21 @@ mod tests {
     use socket2::{SockFilter, SockRef, TcpKeepalive};
 
     use super::*;
+
+    #[test]
+    fn an_old_kernel_reports_silence_but_no_loss() {
+        let mut info = [0; INFO_BYTES];
+        info[RETRANSMITS] = 3;
+        info[LAST_ACK_RECV..][..4].copy_from_slice(&7000_u32.to_ne_bytes());
+        info[TOTAL_RETRANS..][..4].copy_from_slice(&5_u32.to_ne_bytes());
+        assert_eq!(parse(&info).unwrap().resent, 5);
+        for len in [LAST_ACK_RECV + 4, 104, DSACK_DUPS] {
+            let counters = parse(&info[..len]).unwrap();
+            assert_eq!(counters.silence, Some(Duration::from_secs(7)));
+            assert_eq!((counters.timeouts, counters.resent), (3, 0));
+        }
+        assert!(parse(&info[..LAST_ACK_RECV]).is_none());
+    }
 
     #[test]
     fn a_connection_is_silent_if_its_data_or_its_probes_are_lost() {

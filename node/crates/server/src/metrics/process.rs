@@ -69,7 +69,8 @@ pub(crate) fn write(text: &mut Text) {
         sent,
     );
     text.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.", field(20));
-    text.gauge("process_resident_memory_bytes", "Resident memory size in bytes.", field(21) * 4096);
+    let resident = field(21) * platform::page_size() as u64;
+    text.gauge("process_resident_memory_bytes", "Resident memory size in bytes.", resident);
     let open = open_files();
     let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
     let limit = limits

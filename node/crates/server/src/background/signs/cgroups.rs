@@ -55,22 +55,10 @@ impl Cgroups {
         texts.into_iter().max().map(|(_, text)| text)
     }
 
-    /// The files of this process's group and of those above it, such as that of a Pod. In a container
-    /// only the last may exist, because its own group is the root of the mounted hierarchy.
+    /// The files of this process's group and of those above it, such as that of a Pod.
     fn search(&self) -> Option<Vec<PathBuf>> {
-        let groups = fs::read_to_string(self.root.join("proc/self/cgroup")).ok()?;
-        let group = |controller: &str| {
-            groups.lines().find_map(|line| {
-                let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
-                controllers.split(',').any(|name| name == controller).then_some(path)
-            })
-        };
-        let (mount, path) = match group("cpu") {
-            Some(path) => ("sys/fs/cgroup/cpu", path),
-            None => ("sys/fs/cgroup", group("")?),
-        };
-        let file = |group: &Path| self.root.join(mount).join(group).join("cpu.stat");
-        Some(Path::new(path).ancestors().map(file).collect())
+        let groups = platform::cgroup_directories(&self.root, "cpu")?;
+        Some(groups.iter().map(|group| group.join("cpu.stat")).collect())
     }
 }
 
