@@ -103,6 +103,11 @@ The chart sets flags from its [values](chart-values.md#quorate-operator), and pa
 /// Name, program and meaning of each variable that belongs to no flag.
 const VARIABLES: &[[&str; 3]] = &[
     [
+        "GODEBUG",
+        "all",
+        "With `tlsmlkem=0`, TLS uses no [post-quantum key exchange](../machines/certificate-files.md#key-exchange). Other settings are ignored.",
+    ],
+    [
         "GOMEMLIMIT",
         "member",
         "The memory of the process, such as `2GiB`, if it is less than that of the machine and the container. The [limits for clients](limits.md#memory) are shares of it.",

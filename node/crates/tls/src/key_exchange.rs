@@ -9,6 +9,8 @@
 //!
 //! Recorded traffic stays secret as long as one of the two is not broken.
 
+use std::sync::LazyLock;
+
 use libcrux_ml_kem::mlkem768::{self, MlKem768Ciphertext, MlKem768KeyPair, MlKem768PublicKey};
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{ActiveKeyExchange, CompletedKeyExchange, SharedSecret, SupportedKxGroup};
@@ -41,13 +43,22 @@ impl Groups {
     pub(crate) fn supported(self) -> Vec<&'static dyn SupportedKxGroup> {
         static FOR_TLS12: [OnlyTls12; 3] =
             [OnlyTls12(&X25519), OnlyTls12(&SECP256R1), OnlyTls12(&SECP384R1)];
+        static IS_DISABLED: LazyLock<bool> =
+            LazyLock::new(|| disables_ml_kem(&std::env::var("GODEBUG").unwrap_or_default()));
         match self {
+            _ if *IS_DISABLED => vec![X25519, SECP256R1, SECP384R1],
             Groups::All => vec![&Hybrid, X25519, SECP256R1, SECP384R1],
             Groups::PostQuantumInTls13 => {
                 vec![&Hybrid, &FOR_TLS12[0], &FOR_TLS12[1], &FOR_TLS12[2]]
             }
         }
     }
+}
+
+/// Whether a value of `GODEBUG` has `tlsmlkem=0`, with which etcd passes middleboxes that reject the
+/// large first message. As in Go, the last setting of a name counts.
+fn disables_ml_kem(settings: &str) -> bool {
+    settings.rsplit(',').find_map(|setting| setting.trim().strip_prefix("tlsmlkem=")) == Some("0")
 }
 
 #[derive(Debug)]
@@ -172,6 +183,16 @@ mod tests {
         assert_eq!(first.len(), 64);
         assert_ne!(first[..32], second[..32]);
         assert_ne!(first[32..], second[32..]);
+    }
+
+    #[test]
+    fn the_last_setting_of_godebug_counts() {
+        for settings in ["tlsmlkem=0", "http2debug=1, tlsmlkem=0", "tlsmlkem=1,tlsmlkem=0,a=1"] {
+            assert!(disables_ml_kem(settings), "{settings}");
+        }
+        for settings in ["", "tlsmlkem=1", "tlsmlkem=0,tlsmlkem=1", "xtlsmlkem=0"] {
+            assert!(!disables_ml_kem(settings), "{settings}");
+        }
     }
 
     #[test]

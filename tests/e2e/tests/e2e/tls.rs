@@ -424,13 +424,16 @@ fn every_port_negotiates_the_post_quantum_key_exchange_of_etcd() {
         return report_skipped_test("post_quantum", "run `cargo xtask tools certificates`");
     };
     let pki = Pki::new();
-    for kind in [Kind::Etcd, Kind::Quorate] {
+    let cases = [("", "X25519MLKEM768"), ("tlsmlkem=0", "X25519")];
+    let cases = cases.into_iter().flat_map(|case| [(Kind::Etcd, case), (Kind::Quorate, case)]);
+    for (kind, (settings, group)) in cases {
         let Some(mut cluster) = Cluster::prepare(&Spec::of(kind, 1)) else {
             return report_skipped_test("post_quantum", MISSING);
         };
         let metrics = format!("https://127.0.0.1:{}", ports::free());
         let more = vec![format!("--listen-metrics-urls={metrics}")];
         secure(&mut cluster, false, &[pki.client_port(), pki.peer_port(), more].concat());
+        cluster.members[0].env.push(("GODEBUG".to_owned(), settings.into()));
         cluster.start_all();
         let member = &cluster.members[0];
         put(&pki.etcdctl(member), "k");
@@ -444,7 +447,7 @@ fn every_port_negotiates_the_post_quantum_key_exchange_of_etcd() {
             drop(input);
             let output = dial.wait_with_output().expect("the program ends");
             let groups: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
-            assert_eq!(groups["with_address"], "X25519MLKEM768", "{kind:?} at {url}");
+            assert_eq!(groups["with_address"], group, "{kind:?} at {url}");
         }
     }
 }
