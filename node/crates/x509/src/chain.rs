@@ -13,7 +13,8 @@ use crate::certificate::Certificate;
 use crate::{policies, time};
 
 /// How many issuers one search considers, and so the most signatures that it verifies. Go has the same
-/// limit, and needs no more steps than this search. Beyond it, the certificate is rejected.
+/// limit, but can use it up in a loop of cross-signed authorities, which this search leaves. Beyond
+/// it, the certificate is rejected.
 const ISSUERS_MAX: usize = 100;
 
 /// Comparisons of a name with a constraint in one search; some milliseconds. Beyond it, the certificate
