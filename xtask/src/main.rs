@@ -110,7 +110,7 @@ cargo xtask COMMAND
                   user's cache and link them in target/tools (= make tools). Names: etcd, benchmark, history,
                   kubetraffic, etcd-common, kube, helm, kubeload; built only if named: kube-node, containerd, coredns,
                   applications, postgresql, jetcd, etcd-client, release-5da4480, release-6400519,
-                  release-b1b9fe91, and those with the name of a long suite;
+                  release-b1b9fe91, release-a0263612, and those with the name of a long suite;
                   --core and --large select the tools of these tiers of `ci`
   images [NAME..] write an OCI layout and a tar of quorate and quorate-operator to target/images (= make images);
                   QUORATE_VERSION sets the version and the tag; --twice builds again in a clone and compares

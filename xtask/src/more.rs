@@ -137,7 +137,7 @@ fn build_for(suites: &[&LongSuite], budget: Option<Duration>) -> Result<BTreeMap
 fn without_failpoints(suites: &[&LongSuite]) -> Result<Built> {
     let runs = |name: &str| suites.iter().any(|suite| suite.name == name);
     if runs(UPGRADE) {
-        releases::NAMES.into_iter().try_for_each(releases::ensure)?;
+        releases::ensure(releases::LATEST)?;
     }
     let packages: Vec<&str> = suites.iter().flat_map(|suite| suite.packages).copied().collect();
     let mut tools = suites::tools_of_packages(&packages);

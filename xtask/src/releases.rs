@@ -11,7 +11,11 @@ use std::process::Command;
 use crate::{Result, git, install, paths, steps};
 
 /// The names of the releases as toolsets, oldest first.
-pub(crate) const NAMES: [&str; 3] = ["release-5da4480", "release-6400519", "release-b1b9fe91"];
+pub(crate) const NAMES: [&str; 4] =
+    ["release-5da4480", "release-6400519", "release-b1b9fe91", LATEST];
+
+/// The only release that can be upgraded to this build.
+pub(crate) const LATEST: &str = "release-a0263612";
 
 /// The former paths of pages that released messages, help texts, charts and packages name. Each
 /// keeps a pointer to the page.

@@ -27,12 +27,16 @@ impl Release {
     pub const FIRST: Self = Self("5da4480");
     /// Has neither an index cache nor migrations.
     pub const SECOND: Self = Self("6400519");
-    pub const LATEST: Self = Self("b1b9fe91");
-    pub const ALL: [Self; 3] = [Self::FIRST, Self::SECOND, Self::LATEST];
+    /// Has no audit log.
+    pub const THIRD: Self = Self("b1b9fe91");
+    pub const FOURTH: Self = Self("a0263612");
+    /// The only release that can be upgraded to this build: an upgrade skips no minor version.
+    pub const LATEST: Self = Self::FOURTH;
+    pub const ALL: [Self; 4] = [Self::FIRST, Self::SECOND, Self::THIRD, Self::FOURTH];
 
     /// The version that the programs of the release report.
     pub fn version(self) -> &'static str {
-        "0.1.0"
+        if self == Self::FOURTH { "0.2.0" } else { "0.1.0" }
     }
 
     /// Whether tests write the fixtures of this release before they read them.

@@ -149,7 +149,7 @@ fn add_source(found: &mut Names) {
         crd::ConditionType::ALL.iter().map(|condition| format!("condition {}", condition.as_str())),
     );
     found.extend(crd::Reason::ALL.iter().map(|reason| format!("reason {}", reason.as_str())));
-    for folder in ["node/src", "operator/src"] {
+    for folder in ["node/src", "node/crates/tls/src", "operator/src"] {
         for file in walkdir::WalkDir::new(workspace().join(folder)) {
             let source = fs::read_to_string(file.unwrap().path()).unwrap_or_default();
             let source = source.split("#[cfg(test)]\nmod tests").next().unwrap();

@@ -12,25 +12,33 @@ use crate::operator::{Operator, Options, get};
 use crate::world::{Ns, world};
 
 const FIXTURE: &str = "migration";
-const RELEASE: Release = Release::LATEST;
 
 #[test]
-fn a_migration_that_a_release_has_begun_is_completed() {
+fn a_migration_that_the_third_release_has_begun_is_completed() {
+    complete(Release::THIRD);
+}
+
+#[test]
+fn a_migration_that_the_latest_release_has_begun_is_completed() {
+    complete(Release::LATEST);
+}
+
+fn complete(release: Release) {
     let Some(world) = world("a_migration_that_a_release_has_begun_is_completed") else {
         return;
     };
-    let _addresses = RELEASE.lock(FIXTURE);
+    let _addresses = release.lock(FIXTURE);
     // The addresses of the members depend on the name of the namespace.
-    let cluster = Cluster::planned_in(world, Ns::named(world, format!("migration-{}", RELEASE.0)));
-    if RELEASE.is_recorded_now() {
-        return record(&cluster);
+    let cluster = Cluster::planned_in(world, Ns::named(world, format!("migration-{}", release.0)));
+    if release.is_recorded_now() {
+        return record(&cluster, release);
     }
     let dir = tempfile::tempdir().unwrap();
-    RELEASE.unpack(FIXTURE, dir.path());
+    release.unpack(FIXTURE, dir.path());
     copy(&dir.path().join("etcd"), &Source::dir(&cluster));
     store_objects(world, &cluster, dir.path());
-    let source = start_source(&cluster);
-    assert_eq!(content(&source), RELEASE.description(FIXTURE));
+    let source = start_source(&cluster, release);
+    assert_eq!(content(&source), release.description(FIXTURE));
     source.pods().etcdctl().ok(&["put", "during", "the upgrade"]);
 
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
@@ -49,9 +57,9 @@ fn a_migration_that_a_release_has_begun_is_completed() {
     operator.assert_permissions_suffice();
 }
 
-fn record(cluster: &Cluster) {
-    let operator = start_released_operator(cluster, RELEASE);
-    let source = start_source(cluster);
+fn record(cluster: &Cluster, release: Release) {
+    let operator = start_released_operator(cluster, release);
+    let source = start_source(cluster, release);
     source.pods().etcdctl().ok(&["put", "before", "the migration"]);
     let mut wanted = spec(1);
     wanted["membership"]["replaceFailedAfter"] = json!("10m");
@@ -72,11 +80,13 @@ fn record(cluster: &Cluster) {
     let data_dir = &pods.members[0].data_dir;
     std::fs::create_dir(dir.path().join("etcd")).unwrap();
     copy(data_dir, &dir.path().join("etcd"));
-    RELEASE.record(FIXTURE, dir.path(), &description);
+    release.record(FIXTURE, dir.path(), &description);
 }
 
-fn start_source(cluster: &Cluster) -> Source {
-    Source::start_at(cluster, "etcd-3.5.35", 1, Access::Open, Some("127.63.1.1"))
+fn start_source(cluster: &Cluster, release: Release) -> Source {
+    // The fixtures have these addresses, which differ so that their tests can run at the same time.
+    let address = if release == Release::THIRD { "127.63.1.1" } else { "127.63.2.1" };
+    Source::start_at(cluster, "etcd-3.5.35", 1, Access::Open, Some(address))
 }
 
 fn content(source: &Source) -> Value {

@@ -38,6 +38,11 @@ fn the_objects_of_the_second_release_are_taken_over() {
 }
 
 #[test]
+fn the_objects_of_the_third_release_are_taken_over() {
+    take_over(Release::THIRD, use_backups);
+}
+
+#[test]
 fn the_objects_of_the_latest_release_are_taken_over() {
     take_over(Release::LATEST, use_backups);
 }

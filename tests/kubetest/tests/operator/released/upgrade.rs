@@ -1,6 +1,6 @@
 //! The operator and then the members are upgraded while clients write.
 //!
-//! With `QUORATE_UPGRADE=released` the old programs are those of each release, which take
+//! With `QUORATE_UPGRADE=released` the old programs are those of the latest release, which take
 //! minutes to build. Otherwise they are those of this build, which tests only the procedure.
 
 use std::time::Duration;
@@ -15,15 +15,15 @@ use crate::tls::{etcdctl, pod_uids, tls_of};
 use crate::world::{World, world};
 use crate::writer::Writer;
 
-/// Each cluster has its own image, because the releases have the same version.
+/// Each cluster has its own image, because the images are shared by all tests.
 fn image(cluster: &Cluster) -> String {
     format!("registry.invalid/{}", cluster.ns.name)
 }
 
-/// The origins of the old programs; `None` is this build.
-fn origins(releases: &[Release]) -> Vec<Option<Release>> {
+/// The origin of the old programs; `None` is this build.
+fn origin() -> Option<Release> {
     let is_released = std::env::var("QUORATE_UPGRADE").is_ok_and(|value| value == "released");
-    if is_released { releases.iter().copied().map(Some).collect() } else { vec![None] }
+    is_released.then_some(Release::LATEST)
 }
 
 #[test]
@@ -31,12 +31,7 @@ fn an_upgrade_under_load_loses_no_write() {
     let Some(world) = world("an_upgrade_under_load_loses_no_write") else {
         return;
     };
-    for origin in origins(&Release::ALL) {
-        upgrade_under_load(world, origin);
-    }
-}
-
-fn upgrade_under_load(world: &'static World, origin: Option<Release>) {
+    let origin = origin();
     let cluster = Cluster::planned(world, "upgrade");
     let old = start(world, &cluster, origin, spec(3));
     let writer = Writer::start(world, &cluster);
@@ -52,12 +47,7 @@ fn certificates_and_users_work_throughout_an_upgrade() {
     let Some(world) = world("certificates_and_users_work_throughout_an_upgrade") else {
         return;
     };
-    for origin in origins(&[Release::SECOND, Release::LATEST]) {
-        upgrade_with_certificates_and_users(world, origin);
-    }
-}
-
-fn upgrade_with_certificates_and_users(world: &'static World, origin: Option<Release>) {
+    let origin = origin();
     let cluster = Cluster::planned(world, "upgrade-tls");
     let mut wanted = spec(if origin.is_some() { 3 } else { 1 });
     wanted["membership"]["acceptOutage"] = json!(wanted["replicas"] == 1);
@@ -96,7 +86,7 @@ impl Client for NewKeys {
 
 /// Creates the cluster with the old programs, and returns the old operator.
 fn start(world: &World, cluster: &Cluster, origin: Option<Release>, mut wanted: Value) -> Operator {
-    let version = origin.unwrap_or(Release::LATEST).version();
+    let version = Release::LATEST.version();
     assert_ne!(version, VERSION, "raise the version in Cargo.toml after a release");
     let member = origin.map_or_else(testkit::quorate, |release| release.program("quorate"));
     let image = image(cluster);
