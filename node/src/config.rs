@@ -114,7 +114,7 @@ fn discovery_fallback(given: &Given, warn: &mut Vec<String>) -> Result<()> {
     Ok(())
 }
 
-/// Warns with etcd's text of flags that etcd 3.8 removes.
+/// Warns of flags that have lost their effect; with etcd's text of those that etcd 3.8 removes.
 fn deprecated(given: &Given, warn: &mut Vec<String>) -> Result<()> {
     let stage = given.text("v2-deprecation");
     ensure!(
@@ -123,6 +123,10 @@ fn deprecated(given: &Given, warn: &mut Vec<String>) -> Result<()> {
         V2_DEPRECATION.join(", ")
     );
     let flags = [
+        (
+            "repair-diverged",
+            "--repair-diverged has no effect: the majority of hashes can be wrong, so it replaces no database",
+        ),
         (
             "max-snapshots",
             "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",

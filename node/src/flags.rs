@@ -101,7 +101,7 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "feature-gates" Text, "", "A set of key=value pairs that describe server level feature gates.";
     "auto-defrag" Bool, "true", "Defragment the database while serving when much of it is free or it nears its quota. The quota then limits the part in use, not the file.";
     "auto-repair" Bool, "true", "Replace a damaged database by that of a peer, if the log is intact and the other members are a healthy majority.";
-    "repair-diverged" Bool, "false", "With --auto-repair, also repair a member whose hash alone differs from a majority, instead of raising the alarm CORRUPT. Set it on all members.";
+    "repair-diverged" Bool, "false", "No effect: a member whose hash differs from that of a majority keeps its database.";
     "scrub-interval" Duration, "24h", "Time between two slow passes that search the database for damage and compare the hashes of the members (0 turns them off).";
     "auto-withdraw" Bool, "true", "Send clients to the other members while this one is cut off or falls behind, and those may do better.";
     "index-cache-min-bytes" Int, "67108864", "From this size of the database on, keep a cache of the key index in the data directory, with which a start does not read all values (<0 turns it off).";

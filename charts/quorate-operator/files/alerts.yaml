@@ -166,7 +166,7 @@ groups:
           description: '{{ $labels.namespace }}/{{ $labels.quorate_dev_cluster }} has the alarm {{ $labels.alarm_type }}. Run `kubectl quorate status -n {{ $labels.namespace }} {{ $labels.quorate_dev_cluster }}`.'
       # The next steps are those of node/crates/health/src/cause.rs; a test compares them.
       - alert: QuorateMemberUnhealthy
-        expr: quorate_health_finding{MEMBERS, cause=~"DiskHangs|DiskFails|DiskSlow|Damaged|CutOff|FallsBehind|Unstable"} == 1
+        expr: quorate_health_finding{MEMBERS, cause=~"DiskHangs|DiskFails|DiskSlow|Damaged|Diverged|CutOff|FallsBehind|Unstable"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -177,6 +177,7 @@ groups:
             {{- else if eq $labels.cause "DiskFails" }} free space on the disk, or repair it.
             {{- else if eq $labels.cause "DiskSlow" }} find out what else uses the disk, or move the member to a faster one.
             {{- else if eq $labels.cause "Damaged" }} make the other members healthy; unless it then repairs itself, replace this member.
+            {{- else if eq $labels.cause "Diverged" }} compare the keys of the members before you replace one, because the majority can be wrong.
             {{- else if eq $labels.cause "CutOff" }} check the network and the firewall between this member and the others.
             {{- else if eq $labels.cause "FallsBehind" }} check the disk and the CPU of this member, and whether large packets from the leader reach it.
             {{- else if eq $labels.cause "Unstable" }} find the cause of the earlier outages in the member's log; it returns by itself.

@@ -288,7 +288,6 @@ pub(super) fn background(
 pub(super) fn repair(given: &Given) -> Repair {
     Repair {
         is_enabled: given.bool("auto-repair"),
-        of_diverged: given.bool("repair-diverged"),
         scrub_interval: given.duration("scrub-interval"),
     }
 }

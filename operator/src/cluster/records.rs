@@ -169,13 +169,14 @@ pub(crate) fn stored_operation(operation: &Operation) -> crd::Operation {
     stored_operation
 }
 
-const REPLACE_WORDS: [(Replace, &str); 10] = [
+const REPLACE_WORDS: [(Replace, &str); 11] = [
     (Replace::VolumeLost, "VolumeLost"),
     (Replace::NodeGone, "NodeGone"),
     (Replace::NodeSilent, "NodeSilent"),
     (Replace::NotPrepared, "NotPrepared"),
     (Replace::CrashLoop, "CrashLoop"),
     (Replace::Corrupt, "Corrupt"),
+    (Replace::Differs, "Differs"),
     (Replace::ClaimDeleted, "ClaimDeleted"),
     (Replace::Asked, "Asked"),
     (Replace::OtherVolume, "OtherVolume"),

@@ -53,6 +53,7 @@ causes! {
     DiskFails, Degraded, "free space on the disk, or repair it";
     DiskSlow, Degraded, "find out what else uses the disk, or move the member to a faster one";
     Damaged, Degraded, "make the other members healthy; unless it then repairs itself, replace this member";
+    Diverged, Degraded, "compare the keys of the members before you replace one, because the majority can be wrong";
     Repaired, Warning, "check the disk and the memory of this machine, then delete that file";
     PacketLoss, Warning, "check the links, the MTU and the firewall between the members";
     CpuThrottled, Warning, "raise or remove the CPU limit of the member, or reduce its load";

@@ -181,8 +181,6 @@ pub struct Background {
 pub struct Repair {
     /// `--auto-repair`
     pub is_enabled: bool,
-    /// `--repair-diverged`
-    pub of_diverged: bool,
     /// `--scrub-interval`; zero: off
     pub scrub_interval: Duration,
 }
@@ -393,11 +391,7 @@ impl Default for Auth {
 
 impl Default for Repair {
     fn default() -> Self {
-        Self {
-            is_enabled: true,
-            of_diverged: false,
-            scrub_interval: Duration::from_secs(24 * 3600),
-        }
+        Self { is_enabled: true, scrub_interval: Duration::from_secs(24 * 3600) }
     }
 }
 

@@ -9,7 +9,8 @@ use crate::config::Config;
 pub enum Damage {
     /// A page or a record is invalid or missing.
     Structure(String),
-    /// The file is valid, but its hash alone differs from that of a majority.
+    /// The file is valid, but its hash alone differs from that of a majority. This proves
+    /// nothing: the others may have copies of one damaged database.
     Diverged(String),
 }
 
@@ -28,12 +29,20 @@ impl Damage {
         (records > 0).then_some(Damage::Structure(text))
     }
 
-    /// Whether the flags allow its repair.
+    /// The finding that reports it.
+    pub(crate) fn cause(&self) -> health::Cause {
+        match self {
+            Damage::Structure(_) => health::Cause::Damaged,
+            Damage::Diverged(_) => health::Cause::Diverged,
+        }
+    }
+
+    /// Whether it is proven, and the flags allow its repair.
     pub(crate) fn may_be_repaired(&self, config: &Config) -> bool {
         // A start with `--force-new-cluster` removes the peers, so it must not repeat itself.
         config.repair.is_enabled
             && !config.cluster.force_new_cluster
-            && (config.repair.of_diverged || matches!(self, Damage::Structure(_)))
+            && matches!(self, Damage::Structure(_))
     }
 }
 

@@ -119,7 +119,7 @@ fn of_cluster(cluster: &Cluster, report: &Report, findings: &mut Vec<Finding>) {
             ),
             "CORRUPT" => (
                 format!("{name} has raised CORRUPT: its data differs from that of the other members, and all members reject writes"),
-                format!("remove {name}, delete its data directory, add it as a new member, then run `etcdctl alarm disarm`"),
+                format!("compare the keys of the members first, because the majority can be wrong; if the data of {name} is wrong, replace it with `quorate repair --force`, then run `etcdctl alarm disarm`"),
             ),
             kind => (
                 format!("{name} has raised the alarm {kind}"),

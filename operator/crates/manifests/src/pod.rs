@@ -7,10 +7,10 @@ use crd::{
     QuorateCluster, QuorateMember, StorageType, Transport,
 };
 use k8s_openapi::api::core::v1::{
-    Affinity, Container, ContainerPort, EmptyDirVolumeSource, EnvVar, HTTPGetAction,
-    LocalObjectReference, PersistentVolumeClaimVolumeSource, Pod, PodAffinityTerm, PodAntiAffinity,
-    PodSpec, Probe, ResourceRequirements, SecretVolumeSource, TopologySpreadConstraint, Volume,
-    VolumeMount, WeightedPodAffinityTerm,
+    Affinity, Container, ContainerPort, EmptyDirVolumeSource, HTTPGetAction, LocalObjectReference,
+    PersistentVolumeClaimVolumeSource, Pod, PodAffinityTerm, PodAntiAffinity, PodSpec, Probe,
+    ResourceRequirements, SecretVolumeSource, TopologySpreadConstraint, Volume, VolumeMount,
+    WeightedPodAffinityTerm,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{
@@ -54,21 +54,15 @@ const LIVENESS_FAILURES: i32 = 6;
 ///
 /// `InitialCorruptCheck` compares the hash of the data with the other members at each start, which
 /// costs one read of the whole database. A member that differs from a majority
-/// logs it and exits, and is replaced because it exits after each start. `CompactHashCheck`
-/// compares the hashes of compactions, once a minute: a member that differs from a majority gets
-/// the alarm CORRUPT and is replaced at once.
+/// logs it and exits. `CompactHashCheck` compares the hashes of compactions, once a minute: a member
+/// that differs from a majority gets the alarm CORRUPT. In both cases a user decides which data is right.
 ///
 /// `--corrupt-check-time` is off, as in etcd. It reads the whole database of every member each
 /// time, from the disk that also has the log. And it reports the first member that differs from the
-/// leader, even if the leader's data is wrong, so that a correct member would be replaced. Without
+/// leader, even if the leader's data is wrong, so that a correct member would be blamed. Without
 /// it, a store that is never compacted is compared only at starts. `spec.options.autoCompaction`
 /// compacts it; Kubernetes compacts its own store.
 const CHECKS: &str = "InitialCorruptCheck=true,CompactHashCheck=true";
-
-/// With this variable, a member whose hash alone differs fetches the database of a peer instead.
-/// Older images only warn of it, whereas an unknown flag would end their start. It is no part of the
-/// revision, so it restarts no member.
-const REPAIR_DIVERGED: &str = "ETCD_REPAIR_DIVERGED";
 
 const JWT_VOLUME: &str = "quorate-jwt";
 
@@ -302,7 +296,7 @@ fn container(
             port("peer", PEER_PORT),
             port("metrics", METRICS_PORT),
         ]),
-        env: Some(variables(&template.pod_template)),
+        env: Some(template.pod_template.env.clone()).filter(|variables| !variables.is_empty()),
         resources: Some(resources(&template.pod_template)),
         volume_mounts: Some(mounts(template)),
         security_context: Some(container_security(&template.pod_template)),
@@ -324,14 +318,6 @@ fn container(
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         ..Container::default()
     }
-}
-
-/// The user's variables cannot set flags, but a flag in `extraArgs` overrides that of the operator.
-fn variables(overrides: &PodTemplate) -> Vec<EnvVar> {
-    let mut variables = overrides.env.clone();
-    let value = Some("true".to_owned());
-    variables.push(EnvVar { name: REPAIR_DIVERGED.to_owned(), value, value_from: None });
-    variables
 }
 
 /// The init container that gives the volume to the member's user.

@@ -57,8 +57,6 @@ spec:
     env:
     - name: TZ
       value: UTC
-    - name: ETCD_REPAIR_DIVERGED
-      value: 'true'
     image: ghcr.io/quorate/quorate:patched@sha256:0123
     imagePullPolicy: IfNotPresent
     livenessProbe:

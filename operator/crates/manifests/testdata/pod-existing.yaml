@@ -58,9 +58,6 @@ spec:
     - --snapshot-count=5000
     - --heartbeat-interval=50
     - --election-timeout=1500
-    env:
-    - name: ETCD_REPAIR_DIVERGED
-      value: 'true'
     image: registry.example/quorate:0.1.0
     imagePullPolicy: Always
     livenessProbe:

@@ -59,9 +59,6 @@ spec:
     - --peer-client-cert-auth=true
     - --peer-cert-allowed-hostname=orders-peers.shop.svc
     - --peer-skip-client-san-verification=true
-    env:
-    - name: ETCD_REPAIR_DIVERGED
-      value: 'true'
     image: ghcr.io/quorate/quorate:0.1.0
     imagePullPolicy: IfNotPresent
     livenessProbe:

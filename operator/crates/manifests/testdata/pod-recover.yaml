@@ -48,9 +48,6 @@ spec:
     - --strict-reconfig-check=true
     - --max-learners=2
     - --feature-gates=InitialCorruptCheck=true,CompactHashCheck=true
-    env:
-    - name: ETCD_REPAIR_DIVERGED
-      value: 'true'
     image: ghcr.io/quorate/quorate:0.1.0
     imagePullPolicy: IfNotPresent
     livenessProbe:

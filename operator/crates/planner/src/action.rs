@@ -402,8 +402,10 @@ pub enum Replace {
     NotPrepared,
     /// Its container exits after each start.
     CrashLoop,
-    /// Its data differ from those of the other members.
+    /// It reports a damaged database.
     Corrupt,
+    /// Its data differ from those of the other members. A voter is replaced only on request then.
+    Differs,
     /// Its volume claim is being deleted while it runs.
     ClaimDeleted,
     /// A user has deleted its object.
@@ -531,6 +533,7 @@ impl Display for Replace {
             Replace::NotPrepared => "whose node does not set up its volume and network",
             Replace::CrashLoop => "which exits after each start",
             Replace::Corrupt => "whose data is corrupt",
+            Replace::Differs => "whose data differs from that of the others",
             Replace::ClaimDeleted => "whose volume claim is being deleted",
             Replace::Asked => "as requested",
             Replace::OtherVolume => "for another class or size of volume",

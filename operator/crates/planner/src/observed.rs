@@ -209,7 +209,7 @@ pub struct PodFacts {
     pub node_silent: bool,
     /// The node that it is scheduled on.
     pub node: Option<String>,
-    /// The cause that Kubernetes reports if it does not run. It is only shown to users.
+    /// The cause that Kubernetes reports if it does not run, such as the last line of its log.
     pub problem: Option<String>,
     /// Another container than the member's that is not ready. The member may be healthy, but no
     /// Service routes clients to it.

@@ -24,13 +24,6 @@ const PAGE_BYTES: usize = 4096;
 /// The value of the key `marked`, by which the tests find its page.
 const WRITTEN: &str = "as it was written";
 
-/// The flags for each comparison of hashes by the leader.
-const CHECKS: [&[&str]; 3] = [
-    &["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=200ms"],
-    &["--corrupt-check-time=300ms"],
-    &["--scrub-interval=300ms"],
-];
-
 /// Three members with [`fill`], whose logs do not reach back to the first entry.
 fn start(test: &str, flags: &[&str]) -> Option<Cluster> {
     let spec = Spec::of(Kind::Quorate, 3).flag("--snapshot-count=5");
@@ -124,9 +117,14 @@ fn until_alarm(member: &Member) {
 }
 
 fn until_damage_is_reported(member: &Member) {
+    until_reported(member, "Damaged");
+}
+
+fn until_reported(member: &Member, cause: &str) {
     eventually("the finding", PATIENCE, || {
         let metrics = http_get(&member.endpoint(), "/metrics");
-        let is_reported = metrics.contains("quorate_health_finding{cause=\"Damaged\"} 1");
+        let is_reported =
+            metrics.contains(&format!("quorate_health_finding{{cause=\"{cause}\"}} 1"));
         is_reported.then_some(()).ok_or_else(|| member.log_text())
     });
 }
@@ -354,87 +352,51 @@ fn a_forced_cluster_is_not_repaired_from_the_members_that_it_has_removed() {
     assert!(log.contains("they continue another history"), "{log}");
 }
 
+/// Two members with the same changed value are what a snapshot of a damaged leader leaves behind.
 #[test]
-fn a_member_whose_hash_alone_differs_is_repaired_without_an_alarm() {
+fn a_majority_of_hashes_does_not_replace_the_only_right_database() {
     let gates = "--feature-gates=CompactHashCheck=true,InitialCorruptCheck=true";
     let flags = ["--repair-diverged", gates, "--compact-hash-check-time=200ms"];
-    let Some(mut cluster) = start("repair_diverged", &flags) else { return };
-    let all = cluster.etcdctl();
+    let Some(mut cluster) = start("outvoted", &flags) else { return };
     let leader = cluster.leader();
-    // A follower and the leader after a compaction.
-    for (at, revision) in [((leader + 1) % 3, "5"), (leader, "6")] {
-        let member = &mut cluster.members[at];
-        alter_value(member, b'X');
-        all.ok(&["compact", revision]);
-        until_repaired(member, &member.etcdctl());
-    }
-    // The third member at its start.
-    let member = &mut cluster.members[(leader + 2) % 3];
-    member.terminate();
-    alter_value(member, b'X');
-    member.spawn();
-    until_repaired(member, &member.etcdctl());
-    assert_no_alarm(&cluster);
-    all.ok(&["put", "key", "value"]);
-}
+    alter_value(&cluster.members[leader], b'X');
+    alter_value(&cluster.members[(leader + 1) % 3], b'X');
+    cluster.etcdctl().ok(&["compact", "5"]);
+    let right = &mut cluster.members[(leader + 2) % 3];
+    until_alarm(right);
+    assert_eq!(right.etcdctl().ok(&["get", "marked", "--print-value-only"]).trim(), WRITTEN);
 
-fn assert_no_alarm(cluster: &Cluster) {
-    for member in &cluster.members {
-        let log = fs::read_to_string(member.log_path()).expect("the log");
-        assert!(!log.contains("raising alarm"), "{log}");
-    }
-}
-
-/// Two of three members run, and the leader has found that their hashes differ. Also returns the
-/// positions of the follower that is wrong, and of the one that is down.
-fn start_without_third_hash(test: &str, check: &[&str]) -> Option<(Cluster, usize, usize)> {
-    let mut cluster = start(test, &[&["--repair-diverged"], check].concat())?;
-    let leader = cluster.leader();
-    let diverged = (leader + 1) % 3;
-    let absent = (leader + 2) % 3;
-    cluster.members[absent].terminate();
-    alter_value(&cluster.members[diverged], b'X');
-    cluster.members[leader].etcdctl().ok(&["compact", "5"]);
-    until_logged(&cluster.members[leader], "found data inconsistency");
-    Some((cluster, diverged, absent))
-}
-
-fn assert_repair_after_late_hash(test: &str, check: &[&str]) {
-    let Some((mut cluster, diverged, absent)) = start_without_third_hash(test, check) else {
-        return;
-    };
-    cluster.members[absent].start();
-    assert_no_alarm(&cluster);
-    let member = &mut cluster.members[diverged];
-    until_repaired(member, &member.etcdctl());
-    assert_no_alarm(&cluster);
-    cluster.etcdctl().ok(&["put", "key", "value"]);
-}
-
-#[test]
-fn the_alarm_waits_for_the_hash_that_completes_a_majority() {
-    assert_repair_after_late_hash("late_hash", CHECKS[0]);
+    // Nor at its start, even if an earlier version has requested that.
+    right.terminate();
+    fs::write(right.data_dir.join("member/repair-request"), "diverged\nit differs\n")
+        .expect("the test's own directory");
+    let log = log_of_failed_start(right);
+    assert!(log.contains("Find out which data is right"), "{log}");
+    assert!(!log.contains("trying to repair") && !kept(right).exists(), "{log}");
 }
 
 #[test]
 fn the_scrub_finds_a_damaged_page_and_a_changed_value_that_nobody_reads() {
-    let Some(mut cluster) = start("scrub", &["--scrub-interval=300ms"]) else { return };
+    let Some(mut cluster) = start("scrub", &["--scrub-interval=300ms", "--repair-diverged"]) else {
+        return;
+    };
     let leader = cluster.leader();
     let member = &mut cluster.members[(leader + 1) % 3];
     damage_page(member);
     until_repaired(member, &member.etcdctl());
 
-    // Nobody has asked for a check that stops the writes, or for this repair.
+    // Nobody has asked for a check that stops the writes.
     let member = &cluster.members[(leader + 2) % 3];
     alter_value(member, b'X');
-    until_damage_is_reported(member);
+    until_reported(member, "Diverged");
+    until_logged(member, "hashes do not show which member has the right data");
     member.etcdctl().ok(&["put", "key", "value"]);
     assert!(!member.log_text().contains("trying to repair"));
 }
 
 #[test]
 fn without_a_majority_of_equal_hashes_the_alarm_is_raised() {
-    let flags = ["--repair-diverged", "--scrub-interval=300ms"];
+    let flags = ["--feature-gates=CompactHashCheck=true", "--scrub-interval=300ms"];
     let Some(cluster) = start("diverged_without_majority", &flags) else { return };
     let leader = cluster.leader();
     // No pass may see only one of the changes.
@@ -448,7 +410,7 @@ fn without_a_majority_of_equal_hashes_the_alarm_is_raised() {
 
 #[test]
 fn the_peer_port_returns_no_database_and_stops_no_member_that_agrees() {
-    let Some(mut cluster) = start("repair_route", &["--repair-diverged"]) else { return };
+    let Some(mut cluster) = start("repair_route", &[]) else { return };
     let etcdctl = cluster.etcdctl();
     let cluster_id =
         etcdctl.json(&["get", "none"])["header"]["cluster_id"].as_u64().expect("an ID");

@@ -5,7 +5,7 @@
 //! etcd, the alarm stops all writes, but not reads. The `compare_…` functions depend on the hashes
 //! only.
 //!
-//! With `--repair-diverged`, a member that alone differs stops for its repair instead.
+//! No result replaces a database: a snapshot copies a changed value, so the majority can be wrong.
 //!
 //! A false alarm stops the cluster, so a hash that correct members need not share is no evidence
 //! ([`KeyValueHash::is_comparable`]). That concerns only a store without keys.
@@ -94,36 +94,6 @@ fn compare_compaction(
     }
 }
 
-/// The hashes of one revision.
-struct Hashes {
-    ours: KeyValueHash,
-    peers: Vec<PeerHash>,
-}
-
-impl Hashes {
-    fn comparable(&self) -> impl Iterator<Item = &PeerHash> {
-        self.peers.iter().filter(|peer| peer.is_comparable(self.ours))
-    }
-
-    /// The peers whose hash is not that of this member.
-    fn differing(&self) -> impl Iterator<Item = MemberId> {
-        self.comparable().filter(|peer| peer.hash != self.ours.hash).map(|peer| peer.id)
-    }
-
-    /// Whether they differ, and one member may be alone with its hash once all are known.
-    fn may_differ_alone(&self, members: usize) -> bool {
-        let all: Vec<u32> =
-            self.comparable().map(|peer| peer.hash).chain([self.ours.hash]).collect();
-        let differing_from = |hash| all.iter().filter(|other| *other != hash).count();
-        members >= 3 && all.iter().any(|hash| differing_from(hash) == 1)
-    }
-
-    /// Whether these include a hash of each peer that differed earlier.
-    fn cover(&self, earlier: &Hashes) -> bool {
-        earlier.differing().all(|id| self.comparable().any(|peer| peer.id == id))
-    }
-}
-
 /// Whether a member starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Start {
@@ -155,102 +125,25 @@ fn compare_at_start(
     (differ.into_iter().map(|peer| peer.id).collect(), start)
 }
 
-/// The pauses between the attempts to have a member repaired. They grow, because each attempt may read
-/// all databases.
-const REPAIR_PAUSES_S: [u64; 5] = [1, 2, 4, 8, 15];
-
 impl Member {
-    /// Raises the alarm for the members that differ, unless one stops for its repair.
-    async fn on_difference(&self, raft_client: &RaftClient, ids: &[MemberId], mut hashes: Hashes) {
-        let may_repair = self.config.repair.of_diverged;
-        if may_repair && hashes.may_differ_alone(self.member_count()) {
-            // The quorum may be lost during the wait, and a restart takes the evidence with it.
-            while let Some(ids) = self.wait_for_repair(&mut hashes).await {
-                if self.raise_corrupt(raft_client, &ids).await {
-                    break;
-                }
-            }
-        } else {
-            self.raise_corrupt(raft_client, ids).await;
-        }
-    }
-
-    /// A repair needs the hashes and the health of the others. These are missing for a moment while a
-    /// member compacts or restarts, but the alarm would stay. Returns the members that need the alarm,
-    /// unless the one that differs has left, or agrees again.
-    async fn wait_for_repair(&self, evidence: &mut Hashes) -> Option<Vec<MemberId>> {
-        let mut ids = self.suspects(evidence);
-        let mut pauses = REPAIR_PAUSES_S.into_iter().map(Duration::from_secs);
-        while !self.lets_diverged_leave(&ids, evidence.ours.revision).await {
-            let revision = evidence.ours.revision;
-            let Some(pause) = pauses.next() else { return Some(ids) };
-            let differ: Vec<String> = evidence.differing().map(|id| id.to_string()).collect();
-            tracing::warn!(
-                revision,
-                differs_from = differ.join(", "),
-                "found data inconsistency; a repair needs a healthy majority with equal hashes, so start any member that is down, or the alarm CORRUPT follows"
-            );
-            tokio::time::sleep(pause).await;
-            // A member that has restarted has no hash of a compaction, only of the current revision.
-            for at in [revision, 0] {
-                let Ok((ours, peers)) = self.all_hashes(at).await else { continue };
-                let hashes = Hashes { ours, peers };
-                let suspects = self.suspects(&hashes);
-                let is_complete = hashes.comparable().count() + 1 == self.member_count();
-                if suspects.is_empty() {
-                    if is_complete || hashes.cover(evidence) {
-                        return None;
-                    }
-                } else if !hashes.may_differ_alone(self.member_count()) {
-                    return Some(suspects);
-                } else if suspects != [MemberId(0)] {
-                    ids = suspects;
-                    *evidence = hashes;
-                    break;
-                }
-            }
-        }
-        None
-    }
-
-    /// The members of [`Compared::Differ`].
-    fn suspects(&self, hashes: &Hashes) -> Vec<MemberId> {
-        match compare_compaction(self.id, hashes.ours, &hashes.peers, self.member_count()) {
-            Compared::Differ(ids) => ids,
-            Compared::Equal | Compared::Incomplete => Vec::new(),
-        }
-    }
-
     fn member_count(&self) -> usize {
         self.state.get().cluster.get().members().count()
     }
 
-    /// Lets the one member in `ids` compare itself with the others. Returns whether it is out of
-    /// service now.
-    async fn lets_diverged_leave(&self, ids: &[MemberId], revision: i64) -> bool {
-        let &[id] = ids else { return false };
-        if id == MemberId(0) {
-            return false;
-        }
-        let left = if id == self.id {
-            self.leave_if_diverged(revision).await
-        } else {
-            self.peers.request_comparison(id, revision).await
+    /// Lets the one member in `ids` compare itself with the others, so that its verdict shows the
+    /// difference.
+    async fn let_report_difference(&self, ids: &[MemberId], revision: i64) {
+        let reported = match *ids {
+            [id] if id == self.id => self.report_if_diverged(revision).await,
+            [id] if id != MemberId(0) => self.peers.request_comparison(id, revision).await,
+            _ => return,
         };
-        match &left {
-            Ok(()) => {
-                tracing::warn!(member = %id, revision, "found data inconsistency; the member that differs is out of service until it is repaired")
-            }
-            Err(reason) => {
-                tracing::error!(member = %id, revision, reason, "found data inconsistency; the member that differs is not repaired")
-            }
+        if let Err(reason) = reported {
+            tracing::warn!(member = %ids[0], revision, reason, "the member that differs does not report it");
         }
-        left.is_ok()
     }
 
-    /// Returns whether an alarm is committed.
-    async fn raise_corrupt(&self, raft_client: &RaftClient, ids: &[MemberId]) -> bool {
-        let mut is_raised = false;
+    async fn raise_corrupt(&self, raft_client: &RaftClient, ids: &[MemberId]) {
         for id in ids {
             tracing::error!(member = %id, "found data inconsistency; raising alarm CORRUPT");
             let alarm = pb::AlarmRequest {
@@ -259,12 +152,10 @@ impl Member {
                 alarm: pb::AlarmType::Corrupt as i32,
             };
             let request = pb::InternalRaftRequest { alarm: Some(alarm), ..Default::default() };
-            match self.propose_own(raft_client, request).await {
-                Ok(_) => is_raised = true,
-                Err(error) => tracing::warn!(%error, "raising the CORRUPT alarm failed"),
+            if let Err(error) = self.propose_own(raft_client, request).await {
+                tracing::warn!(%error, "raising the CORRUPT alarm failed");
             }
         }
-        is_raised
     }
 }
 
@@ -301,7 +192,6 @@ pub async fn initial_check(member: &Member) -> Result<()> {
         let all_answered = peers.len() + 1 >= members;
         // From the end of the first round, which takes long with a large database.
         let until = *until.get_or_insert_with(|| Instant::now() + WAIT_FOR_PEERS);
-        member.note_divergence(ours, &peers);
         if start == Start::Allowed || all_answered || Instant::now() > until {
             break (ours, differ, start);
         }
@@ -314,7 +204,7 @@ pub async fn initial_check(member: &Member) -> Result<()> {
     };
     if start == Start::Refused {
         bail!(
-            "{} found data inconsistency with peers: at revision {} the hash of this member is {}, but that of {} differs. Replace this member by running `quorate repair --force` with its settings; if several members differ, find the one that does not agree with the majority first",
+            "{} found data inconsistency with peers: at revision {} the hash of this member is {}, but that of {} differs. Find out which data is right, because a snapshot can have copied damage to a majority. If this member is wrong, replace it by running `quorate repair --force` with its settings",
             member.id,
             ours.revision,
             ours.hash,
@@ -355,7 +245,7 @@ async fn check_once(member: &Member, raft_client: &RaftClient) -> Result<(), api
     let (after, revision) = member.hash_kv(0).await?;
     let number_of_peers_checked = peers.len();
     if let Some(id) = compare_periodic(member.id, before, after, revision, &peers) {
-        member.on_difference(raft_client, &[id], Hashes { ours: before, peers }).await;
+        member.raise_corrupt(raft_client, &[id]).await;
     }
     tracing::info!(number_of_peers_checked, "finished peer corruption check");
     Ok(())
@@ -370,9 +260,8 @@ pub(super) async fn compare_current(
     let (ours, peers) = member.all_hashes(0).await?;
     let members = member.member_count();
     let config = &member.config;
-    let may_raise_alarm = config.repair.of_diverged
-        || config.features.compact_hash_check
-        || !config.background.corrupt_check_time.is_zero();
+    let may_raise_alarm =
+        config.features.compact_hash_check || !config.background.corrupt_check_time.is_zero();
     let revision = ours.revision;
     match compare_compaction(member.id, ours, &peers, members) {
         Compared::Equal => tracing::info!(revision, "the scrub found equal hashes on all members"),
@@ -380,14 +269,14 @@ pub(super) async fn compare_current(
             tracing::info!(revision, "the scrub could not compare the hashes of all members");
         }
         Compared::Differ(ids) if may_raise_alarm => {
-            member.on_difference(raft_client, &ids, Hashes { ours, peers }).await;
+            member.raise_corrupt(raft_client, &ids).await;
         }
         Compared::Differ(ids) => {
             tracing::error!(
                 revision,
                 "the scrub found data inconsistency; compare the members with `etcdctl endpoint hashkv --cluster`"
             );
-            member.lets_diverged_leave(&ids, revision).await;
+            member.let_report_difference(&ids, revision).await;
         }
     }
     Ok(())
@@ -435,7 +324,7 @@ pub(crate) async fn check_compactions(member: Arc<Member>, raft_client: Arc<Raft
                     checked = ours.revision;
                 }
                 Compared::Differ(ids) => {
-                    member.on_difference(&raft_client, &ids, Hashes { ours, peers }).await;
+                    member.raise_corrupt(&raft_client, &ids).await;
                 }
             }
             break;
@@ -562,35 +451,6 @@ mod tests {
         assert_eq!(compare(&[other(2)], 2), (vec![two], Start::Refused));
         // Half of the members are not a majority.
         assert_eq!(compare(&[other(2), same(3)], 4), (vec![two], Start::Refused));
-    }
-
-    #[test]
-    fn the_alarm_waits_only_if_one_member_may_differ_alone() {
-        let ours = hash(7, 5, 10);
-        let waits = |hashes: &[u32], members| {
-            let peers: Vec<_> = hashes.iter().map(|h| peer(2, 10, hash(*h, 5, 10))).collect();
-            Hashes { ours, peers }.may_differ_alone(members)
-        };
-        assert!(waits(&[8], 3));
-        assert!(waits(&[8, 8], 3));
-        assert!(waits(&[7, 8], 5));
-        assert!(!waits(&[8], 2));
-        assert!(!waits(&[7, 7], 3));
-        assert!(!waits(&[8, 9], 3));
-        assert!(!waits(&[7, 8, 8], 5));
-        let compacting = peer(3, 10, hash(9, 10, 10));
-        let peers = vec![peer(2, 10, hash(8, 5, 10)), compacting];
-        assert!(Hashes { ours, peers }.may_differ_alone(3));
-    }
-
-    #[test]
-    fn only_a_new_hash_of_the_member_that_differed_can_end_the_difference() {
-        let ours = hash(7, 5, 10);
-        let earlier = Hashes { ours, peers: vec![peer(2, 10, hash(8, 5, 10)), peer(3, 10, ours)] };
-        let covers = |peer| Hashes { ours, peers: vec![peer] }.cover(&earlier);
-        assert!(covers(peer(2, 10, ours)));
-        assert!(!covers(peer(3, 10, ours)));
-        assert!(!covers(peer(2, 10, hash(7, 6, 10))));
     }
 
     #[test]

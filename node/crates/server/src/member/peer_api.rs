@@ -10,7 +10,7 @@
 //! | `POST /members/promote/<id>` | `MemberPromote` | this member, with the client's token in the header `Authorization`, as in etcd |
 //! | `POST /quorate/membership` | `MemberAdd`, `MemberRemove`, `MemberUpdate`, `MemberPromote` | the sender, before it forwards the request |
 //! | `POST /quorate/disks` | the test before a membership change | not checked, because it changes nothing |
-//! | `POST /quorate/repair` | no client: see `peers/repair.rs` | not checked, because the sender receives no data and cannot stop a member that agrees with its peers |
+//! | `POST /quorate/repair` | no client: see `peers/repair.rs` | not checked, because the sender receives no data and cannot stop a member |
 //! | `GET /members/hashkv` | no client: members compare their data | not checked, because the response is a hash |
 //!
 //! Without TLS, anyone who can reach the peer port can therefore change the membership. `SECURITY.md`
@@ -120,7 +120,7 @@ impl PeerApi for MemberApi {
                     member.send_for_repair(&raft_client, to, token).await.map_err(refusal)?;
                 }
                 repair::Request::Compare { revision } => {
-                    member.leave_if_diverged(revision).await.map_err(refusal)?;
+                    member.report_if_diverged(revision).await.map_err(refusal)?;
                 }
                 repair::Request::Hash { revision } => {
                     return Ok(member.hash_for_repair(revision).await.map_err(refusal)?.encode());

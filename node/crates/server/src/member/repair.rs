@@ -6,14 +6,13 @@ use std::time::Instant;
 
 use futures::future::{join, join_all};
 use health::Cause;
-use mvcc::KeyValueHash;
 use quorum::{DISK_TEST_TIME_MAX, Fault, need};
 use raftpb::MemberId;
 
 use crate::damage::Damage;
 use crate::loops::raft_client::RaftClient;
 use crate::member::Member;
-use crate::member::hashes::{PeerHash, differs_alone};
+use crate::member::hashes::differs_alone;
 use crate::peers::NO_KEYS_TO_HASH;
 use crate::peers::repair::ComputedHash;
 use crate::repair::files::Files;
@@ -24,7 +23,8 @@ impl Member {
         let state = self.state.get();
         let cluster = state.cluster.get();
         let others = cluster.voters().filter(|voter| voter.id != self.id).count();
-        let may_be_majority = others >= need(cluster.voters().count());
+        // One voter sends its database, and another one confirms it.
+        let may_be_majority = others >= need(cluster.voters().count()).max(2);
         state.damage().filter(|damage| may_be_majority && damage.may_be_repaired(&self.config))
     }
 
@@ -36,7 +36,13 @@ impl Member {
         // Before the peers are asked, which read it: of two damaged members, at least one sees the
         // other and stays.
         let known = self.state.get().damage();
-        self.health.set_sign(Cause::Damaged, known.map(|damage| damage.text().to_owned()));
+        for cause in [Cause::Damaged, Cause::Diverged] {
+            let damage = known.as_ref().filter(|damage| damage.cause() == cause);
+            self.health.set_sign(cause, damage.map(|damage| damage.text().to_owned()));
+        }
+        if let Some(Damage::Diverged(_)) = known {
+            return Err("hashes do not show which member has the right data".to_owned());
+        }
         let Some(damage) = self.repairable_damage() else {
             return Err("its flags or the number of voters allow no repair".to_owned());
         };
@@ -63,33 +69,25 @@ impl Member {
         tokio::task::spawn_blocking(check).await.map_err(|error| error.to_string())?
     }
 
-    /// Compares the hash at a revision with those of the peers, and stops the member for its repair if
-    /// it alone differs.
+    /// Compares the hash at a revision with those of the peers, and records it as damage if this
+    /// member alone differs.
     ///
     /// # Errors
-    /// Why the member continues to serve.
-    pub(crate) async fn leave_if_diverged(&self, revision: i64) -> Result<(), String> {
-        if self.state.get().damage().is_none() {
-            let (ours, peers) =
-                self.all_hashes(revision).await.map_err(|error| error.to_string())?;
-            if !self.note_divergence(ours, &peers) {
-                return Err("its hash does not differ alone from a majority".to_owned());
-            }
-        }
-        self.leave_if_damaged().await
-    }
-
-    /// Records it as damage if this member alone differs, and returns whether it does.
-    pub(crate) fn note_divergence(&self, ours: KeyValueHash, peers: &[PeerHash]) -> bool {
+    /// Why nothing was recorded.
+    pub(crate) async fn report_if_diverged(&self, revision: i64) -> Result<(), String> {
         let state = self.state.get();
-        let has_diverged = differs_alone(ours, peers, state.cluster.get().members().count());
-        if has_diverged {
-            state.set_damage(Damage::Diverged(format!(
-                "found data inconsistency with peers: at revision {} the hash of this member is {}, and a majority agrees on another one",
-                ours.revision, ours.hash
-            )));
+        if state.damage().is_some() {
+            return Ok(());
         }
-        has_diverged
+        let (ours, peers) = self.all_hashes(revision).await.map_err(|error| error.to_string())?;
+        if !differs_alone(ours, &peers, state.cluster.get().members().count()) {
+            return Err("its hash does not differ alone from a majority".to_owned());
+        }
+        state.set_damage(Damage::Diverged(format!(
+            "found data inconsistency with peers: at revision {} the hash of this member is {}, and a majority agrees on another one",
+            ours.revision, ours.hash
+        )));
+        Ok(())
     }
 
     async fn are_others_a_healthy_majority(&self) -> bool {

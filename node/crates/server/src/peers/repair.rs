@@ -11,7 +11,7 @@ use crate::peers::outbound::DatabaseSource;
 use crate::peers::{Peers, STARTING_OR_STOPPING};
 
 /// How long a member may take to compare itself with its peers, all of which may have to read their
-/// databases. The leader then raises the alarm.
+/// databases.
 const COMPARISON_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// A request. Its response is a JSON object, or 400 with the reason.
@@ -19,7 +19,7 @@ const COMPARISON_TIME_MAX: Duration = Duration::from_secs(300);
 pub(crate) enum Request {
     /// The receiver starts to send its database to the peer URL of a member.
     Send { to: MemberId, token: u64 },
-    /// The receiver compares its hash with those of its peers, and stops for a repair if it alone
+    /// The receiver compares its hash with those of its peers, and reports `Diverged` if it alone
     /// differs. It does not take the sender's word for that.
     Compare { revision: i64 },
     /// The receiver computes its hash now, and returns it as [`ComputedHash`]. For the revision of a
@@ -102,8 +102,8 @@ impl Peers {
     /// Sends [`Request::Compare`].
     ///
     /// # Errors
-    /// Why the member may still serve. One that has gone since it sent its hash does not; if it
-    /// returns with that hash, the next check finds it.
+    /// Why the member does not report a difference. It is no error if the member has gone since it
+    /// sent its hash; if it returns with that hash, the next check finds it.
     pub(crate) async fn request_comparison(
         &self,
         id: MemberId,

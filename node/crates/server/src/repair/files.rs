@@ -2,7 +2,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `repair-request` | `structure` or `diverged`, a line break, and what was seen |
+//! | `repair-request` | `structure`, a line break, and what was seen; earlier versions also wrote `diverged`, which is not followed |
 //! | `repairs` | the times of the recent repairs, in seconds since 1970, one in each line |
 //! | `snap/db.broken` | the database that the last repair has replaced |
 
@@ -93,15 +93,12 @@ impl<'a> Files<'a> {
         self.disk.open(&self.config.database_path(), OpenMode::Read).ok()?.len().ok()
     }
 
-    pub(super) fn request_path(&self) -> PathBuf {
+    fn request_path(&self) -> PathBuf {
         self.config.member_dir().join("repair-request")
     }
 
     pub(super) fn write_request(&self, damage: &Damage) -> Result<(), String> {
-        let content = match damage {
-            Damage::Structure(text) => format!("structure\n{text}\n"),
-            Damage::Diverged(text) => format!("diverged\n{text}\n"),
-        };
+        let content = format!("structure\n{}\n", damage.text());
         let path = self.request_path();
         self.write(&path, &content)
             .map_err(|error| format!("cannot write {}: {error}", path.display()))

@@ -233,8 +233,9 @@ fn roles<'a>(
 
 /// Accepts a database that a quorum confirms, and returns the number of confirmations.
 ///
-/// Hashes after different compactions cannot be compared, and an idle cluster may never have others.
-/// So a quorum of responses without any difference is enough too: a new member gets no more.
+/// Hashes after different compactions cannot be compared. So a quorum of responses without any
+/// difference is enough too, if a voter other than the sender confirms: the sender has the same
+/// damage as its copy, so its own hash proves nothing.
 fn judge(
     fetched: KeyValueHash,
     source: MemberId,
@@ -247,7 +248,8 @@ fn judge(
     let is_later = |answer: &Answer| matches!(answer, Answer::Hash { compact_revision, .. } if *compact_revision > fetched.compact_revision);
     let references: Vec<Answer> = [own].into_iter().chain(of_source.filter(is_later)).collect();
     let is_equal = |answer: Answer| match answer {
-        Answer::Hash { .. } if !fetched.is_comparable() => None,
+        // Correct members can differ here.
+        Answer::Hash { .. } if !fetched.is_comparable() => (answer == own).then_some(true),
         Answer::Hash { hash, compact_revision } => {
             references.iter().find_map(|reference| match *reference {
                 Answer::Hash { hash: known, compact_revision: since }
@@ -258,17 +260,23 @@ fn judge(
                 _ => None,
             })
         }
-        Answer::NoKeys => fetched.has_keys.then_some(false),
+        Answer::NoKeys => Some(!fetched.has_keys),
         Answer::Refused | Answer::Silent => None,
     };
     let with = |wanted| answers.iter().filter(move |(_, answer)| is_equal(*answer) == Some(wanted));
     let confirmations = with(true).count();
     let differ: Vec<String> = with(false).map(|(id, _)| id.to_string()).collect();
     let responses = answers.iter().filter(|(_, answer)| *answer != Answer::Silent).count();
-    if confirmations >= quorum || differ.is_empty() && responses >= quorum {
+    let has_witness = with(true).any(|(id, _)| *id != source);
+    if has_witness && (confirmations >= quorum || differ.is_empty() && responses >= quorum) {
         Ok(confirmations)
-    } else if differ.is_empty() {
+    } else if differ.is_empty() && responses < quorum {
         Err(format!("no healthy majority: {responses} voters sent a hash, expected {quorum}"))
+    } else if differ.is_empty() {
+        Err(format!(
+            "no other voter confirms its database: none has a hash of revision {} that can be compared, as after a compaction during the transfer; start this member again",
+            fetched.revision
+        ))
     } else {
         Err(format!(
             "no majority has the same data: at revision {}, the hash of its database differs from that of {}",
@@ -313,10 +321,23 @@ mod tests {
     }
 
     #[test]
-    fn hashes_that_cannot_be_compared_do_not_prevent_a_repair() {
-        assert!(accepts(FETCHED, &[hash(7, 5), hash(2, 4)], 2));
-        assert!(accepts(FETCHED, &[Answer::Refused, Answer::Refused], 2));
+    fn a_voter_other_than_the_sender_must_confirm() {
+        let same = hash(7, 5);
+        for other in [hash(2, 4), hash(2, 6), Answer::Refused] {
+            assert!(!accepts(FETCHED, &[same, other], 2), "{other:?}");
+            assert!(accepts(FETCHED, &[other, same], 2), "{other:?}");
+            assert!(accepts(FETCHED, &[same, same, other], 3), "{other:?}");
+        }
+        assert!(!accepts(FETCHED, &[Answer::Refused, Answer::Refused], 2));
+        assert!(!accepts(FETCHED, &[hash(1, 6), Answer::Refused], 2));
+        assert!(!accepts(FETCHED, &[same], 1), "a learner next to the only voter");
+    }
+
+    #[test]
+    fn a_database_without_keys_is_confirmed_by_a_voter_without_keys() {
         let empty = KeyValueHash { has_keys: false, ..FETCHED };
-        assert!(accepts(empty, &[Answer::NoKeys, hash(8, 5)], 2));
+        assert!(accepts(empty, &[Answer::NoKeys, Answer::NoKeys], 2));
+        assert!(accepts(empty, &[hash(8, 5), hash(7, 5)], 2));
+        assert!(!accepts(empty, &[Answer::NoKeys, hash(8, 5)], 2));
     }
 }

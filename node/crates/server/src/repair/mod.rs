@@ -74,7 +74,10 @@ impl Repair<'_> {
                 repaired.map_err(|reason| self.fail_request(&damage, reason))?;
                 return restart();
             }
-            tracing::warn!(damage = damage.text(), "the flags do not allow the requested repair");
+            tracing::warn!(
+                damage = damage.text(),
+                "the requested repair is not done: the flags forbid it, or only the hash differs"
+            );
             files.remove_request();
         }
         let error = match restart() {
@@ -91,20 +94,9 @@ impl Repair<'_> {
     }
 
     fn fail_request(&self, damage: &Damage, reason: String) -> Error {
-        let files = self.files();
-        let remedy = bootstrap::replacement(self.config);
-        let damage = match damage {
-            // The next start checks the file itself, and the others may need this member.
-            Damage::Structure(text) => {
-                files.remove_request();
-                format!("{text}. {remedy}")
-            }
-            // No start would notice it, and no alarm has told the clients.
-            Damage::Diverged(text) => format!(
-                "{text}. {remedy}. To serve this data nevertheless, delete {}",
-                files.request_path().display()
-            ),
-        };
+        // The next start checks the file itself, and the others may need this member.
+        self.files().remove_request();
+        let damage = format!("{}. {}", damage.text(), bootstrap::replacement(self.config));
         Error::NotRepaired { damage, reason }
     }
 

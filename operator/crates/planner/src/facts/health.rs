@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorum::{Fault, Health, MemberId, UnhealthyReason};
 
+use super::replacement::reports_difference;
 use super::{Facts, answer, has_usable_volume, is_damaged, is_starting, is_terminating};
 use crate::{AlarmKind, Answer, ClusterMember, MemberObject, Pending, Pod, PodPhase, Probe};
 
@@ -138,7 +139,7 @@ impl<'a> Facts<'a> {
     /// quorum may need its vote.
     pub(crate) fn must_not_restart(&self, object: &MemberObject) -> bool {
         let serves = answer(object).is_some_and(|answer| answer.good_since_ms.is_some());
-        is_damaged(object) || self.corrupt(object) && serves
+        is_damaged(object) || reports_difference(object) || self.corrupt(object) && serves
     }
 
     fn has_alarm(&self, id: MemberId, kind: AlarmKind) -> bool {

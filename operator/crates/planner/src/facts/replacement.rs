@@ -1,6 +1,6 @@
 //! Whether a failed member may be replaced, and the evidence that it will not recover by itself.
 
-use super::{Facts, PREPARING_MAX_MS, is_damaged, pod};
+use super::{Facts, PREPARING_MAX_MS, answer, is_damaged, pod};
 use crate::{MemberObject, Pending, Pod, PodPhase, Replace, Volume, VolumePhase};
 
 /// This many released claims are also left by an ordinary scale-down.
@@ -10,6 +10,10 @@ const RETRIES_WITHOUT_BACKOFF: usize = 2;
 const DOUBLINGS_MAX: usize = 7;
 
 const HOUR_MS: u64 = 3_600_000;
+
+/// etcd's words for a hash that differs. Members of every version have them in their finding, and in
+/// the error that ends their start.
+const DIFFERENCE: &str = "found data inconsistency with peers";
 
 /// Whether a failed member may be replaced now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +54,10 @@ impl<'a> Facts<'a> {
         let Some(why) = self.evidence(object) else {
             return Replacement::No;
         };
+        // A snapshot copies a changed value, so the majority can be wrong.
+        if why == Replace::Differs {
+            return Replacement::NotAllowed { why };
+        }
         // A newer revision may repair it. The stage `repair` applies that first.
         if why == Replace::CrashLoop
             && self.outdated(object)
@@ -122,7 +130,7 @@ impl<'a> Facts<'a> {
     /// Evidence that an unhealthy member will not recover by itself.
     fn evidence(&self, object: &MemberObject) -> Option<Replace> {
         // A member that repairs itself does not answer. Without the alarm writes go on, so it gets time.
-        if self.corrupt(object) || is_damaged(object) {
+        if is_damaged(object) && !reports_difference(object) {
             return Some(Replace::Corrupt);
         }
         let started = self.member_of(object).is_some_and(|member| !member.name.is_empty());
@@ -135,6 +143,11 @@ impl<'a> Facts<'a> {
                 _ => {}
             },
             Volume::Unknown | Volume::Absent => {}
+        }
+        let problem = pod(object).and_then(|pod| pod.problem.as_ref());
+        let ends_with_difference = problem.is_some_and(|problem| problem.contains(DIFFERENCE));
+        if self.corrupt(object) || reports_difference(object) || ends_with_difference {
+            return Some(Replace::Differs);
         }
         match &object.pod {
             Pod::Present(pod) if pod.node_silent => Some(Replace::NodeSilent),
@@ -165,4 +178,10 @@ impl<'a> Facts<'a> {
             _ => unhealthy,
         })
     }
+}
+
+/// It reports that its hash differs from that of a majority.
+pub(super) fn reports_difference(object: &MemberObject) -> bool {
+    answer(object)
+        .is_some_and(|answer| answer.errors.iter().any(|error| error.contains(DIFFERENCE)))
 }

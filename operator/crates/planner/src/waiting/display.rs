@@ -177,6 +177,13 @@ impl Display for WaitingOn {
                  allowed: {allowed}, next one in {}",
                 Span(*in_ms)
             ),
+            WaitingOn::ReplacementNotAllowed { member, why: why @ crate::Replace::Differs } => {
+                write!(
+                    f,
+                    "{member}, {why}, is not replaced automatically, because it may have the only right \
+                 copy; compare the keys of the members, and if it is wrong, delete its QuorateMember"
+                )
+            }
             WaitingOn::ReplacementNotAllowed { member, why } => write!(
                 f,
                 "{member}, {why}, is not replaced automatically, because \

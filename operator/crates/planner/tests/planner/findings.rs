@@ -185,6 +185,32 @@ fn a_member_that_stays_damaged_is_replaced_after_the_usual_time() {
 }
 
 #[test]
+fn a_member_whose_hash_differs_is_replaced_only_on_request() {
+    let text = "found data inconsistency with peers: at revision 5";
+    let reporting = |cause| {
+        let mut observed = World::healthy(3).observe();
+        report(&mut observed, 2, &format!("{cause}: {text}"));
+        observed
+    };
+    let mut ending = World::healthy(3).observe();
+    let since_ms = ending.now_ms - MINUTE;
+    ending.members[2].probe = Probe::Silent { since_ms, failed_since_ms: since_ms };
+    pod(&mut ending, 2).phase = PodPhase::CrashLooping { restarts: 3 };
+    pod(&mut ending, 2).problem = Some(format!("exit code 1: a2 {text}"));
+    // `Damaged` is the cause of earlier versions.
+    for mut observed in [reporting("Diverged"), reporting("Damaged"), ending] {
+        observed.now_ms += 60 * MINUTE;
+        let plan = checked_plan(&observed);
+        let mut messages = plan.waiting.iter().map(|wait| wait.message(&observed));
+        let is_explained = messages.any(|message| message.contains("the only right copy"));
+        assert!(plan.action.is_none() && is_explained, "{plan:?}");
+        observed.members[2].deletion_requested = true;
+        let action = checked_plan(&observed).action;
+        assert!(matches!(action, Some(Action::RecordOperation { .. })), "{action:?}");
+    }
+}
+
+#[test]
 fn a_pod_that_does_not_end_is_not_reported_as_a_lost_node() {
     let mut observed = World::healthy(3).observe();
     let since_ms = observed.now_ms - MINUTE;

@@ -1,13 +1,10 @@
-//! Repairs that take long: of a large database, and without a majority of hashes.
+//! The repair of a large database, which takes long.
 
 use std::time::{Duration, Instant};
 
 use testkit::{Cluster, Kind, Spec, eventually, metric, report_skipped_test};
 
-use super::{
-    CHECKS, MISSING, assert_repair_after_late_hash, commit, damage_page, fill, put_megabytes,
-    start_without_third_hash, until_alarm, until_logged, until_repaired,
-};
+use super::{MISSING, commit, damage_page, fill, put_megabytes, until_repaired};
 use crate::load::{Load, assert_holds, read_all};
 use crate::membership::http_get;
 use crate::migration::scenario::figure;
@@ -55,33 +52,4 @@ fn a_large_database_is_repaired_within_a_minute_per_gigabyte() {
     let acknowledged = load.finish();
     assert_holds(&read_all(&[endpoint], "load"), &acknowledged);
     assert!(took <= GOAL_PER_GIGABYTE.mul_f64((megabytes as f64 / 1000.0).max(1.0)));
-}
-
-#[test]
-fn the_periodic_check_and_the_scrub_wait_for_a_late_hash_too() {
-    for check in &CHECKS[1..] {
-        assert_repair_after_late_hash("late_hash_of_other_checks", check);
-    }
-}
-
-#[test]
-fn the_alarm_is_raised_if_the_third_hash_never_comes() {
-    for check in CHECKS {
-        let Some((cluster, diverged, _)) = start_without_third_hash("no_hash", check) else {
-            return;
-        };
-        until_alarm(&cluster.members[diverged]);
-    }
-}
-
-#[test]
-fn a_difference_is_not_forgotten_while_the_quorum_is_lost() {
-    let Some((mut cluster, diverged, absent)) = start_without_third_hash("no_quorum", CHECKS[0])
-    else {
-        return;
-    };
-    cluster.members[diverged].kill();
-    until_logged(&cluster.members[(absent + 1) % 3], "raising the CORRUPT alarm failed");
-    cluster.members[diverged].start();
-    until_alarm(&cluster.members[diverged]);
 }

@@ -197,35 +197,24 @@ fn without_repair() -> Value {
     wanted
 }
 
-#[test]
-fn a_member_with_different_data_repairs_itself_and_keeps_its_id() {
-    let Some(world) = world("a_member_with_different_data_repairs_itself_and_keeps_its_id") else {
-        return;
-    };
-    let (cluster, _operator, object) = start_three(world, "repair", &spec(3));
-    let n = cluster.ns.name.as_str();
-    let before = cluster.member_list();
-    let corrupt = follower(&object);
-    let value = "the value on all members";
-    put_and_commit(&cluster, &corrupt, value);
-    stop(&cluster, &corrupt);
-    alter(&cluster, &corrupt, value);
-    world.kubelet.allow_start(n, &corrupt);
-    cluster.until("the report of the repair", STEP * 2, |object| {
-        object["status"]["waiting"].to_string().contains("reports a warning: Repaired: ")
+/// Waits until the operator leaves the decision about a member to the user, who has it replaced.
+fn replace_on_request(cluster: &Cluster, member: &str) {
+    let object = cluster.until("the wait for a decision", STEP * 3, |object| {
+        object["status"]["waiting"].to_string().contains("may have the only right copy")
     });
-    cluster.until_ready(3, STEP);
-    assert_eq!(cluster.member_list(), before);
-    assert_eq!(alarms(&cluster), "");
-    super::assert_same_data(&cluster);
+    assert!(object["status"]["operation"].is_null(), "{object}");
+    cluster.kubectl(&["delete", "quoratemember", member, "--wait=false"]);
+    cluster.until("the replacement of the member", STEP * 2, |_| {
+        !cluster.members().iter().any(|name| name == member)
+    });
 }
 
 #[test]
-fn members_with_different_data_are_found_and_replaced() {
-    let Some(world) = world("members_with_different_data_are_found_and_replaced") else {
+fn members_with_different_data_are_replaced_only_on_request() {
+    let Some(world) = world("members_with_different_data_are_replaced_only_on_request") else {
         return;
     };
-    let (cluster, operator, object) = start_three(world, "differ", &without_repair());
+    let (cluster, operator, object) = start_three(world, "differ", &spec(3));
     let n = cluster.ns.name.as_str();
     let value = |round: u32| format!("the value of round {round} on all members");
     let read = || {
@@ -238,9 +227,8 @@ fn members_with_different_data_are_found_and_replaced() {
     put_and_commit(&cluster, &corrupt, &value(1));
     stop(&cluster, &corrupt);
     alter(&cluster, &corrupt, &value(1));
-    let object = until_replacement_after(&cluster, &corrupt, "found data inconsistency with peers");
-    let status = object["status"].to_string();
-    assert!(status.contains("exits after each start"), "{status}");
+    world.kubelet.allow_start(n, &corrupt);
+    replace_on_request(&cluster, &corrupt);
     let object = cluster.until_ready(3, STEP * 2);
     assert!(!cluster.members().contains(&corrupt));
     assert_eq!(read(), value(1));
@@ -277,13 +265,7 @@ fn members_with_different_data_are_found_and_replaced() {
     let etcdctl = cluster.etcdctl();
     let revision = etcdctl.json(&["get", "kept"])["header"]["revision"].to_string();
     etcdctl.ok(&["compact", &revision]);
-    cluster.until("the start of a replacement", STEP * 3, |object| {
-        let operation = &object["status"]["operation"];
-        operation["reason"] == "Corrupt" && operation["member"] == corrupt.as_str()
-    });
-    cluster.until("the replacement of the member", STEP * 2, |_| {
-        !cluster.members().contains(&corrupt)
-    });
+    replace_on_request(&cluster, &corrupt);
     cluster.until_ready(3, STEP * 2);
     cluster.assert_only_objects_of(3);
     assert_eq!(alarms(&cluster), "");
@@ -327,13 +309,7 @@ fn members_with_damaged_data_are_replaced() {
             MaintenanceClient::new(channel).alarm(raise).await
         })
         .expect("the alarm is raised");
-    cluster.until("the start of a replacement", STEP, |object| {
-        let operation = &object["status"]["operation"];
-        operation["reason"] == "Corrupt" && operation["member"] == corrupt.as_str()
-    });
-    cluster.until("the replacement of the member", STEP * 2, |_| {
-        !cluster.members().contains(&corrupt)
-    });
+    replace_on_request(&cluster, &corrupt);
     cluster.until_ready(3, STEP * 2);
     cluster.assert_only_objects_of(3);
     assert_eq!(alarms(&cluster), "");
