@@ -74,6 +74,9 @@ pub enum Error {
         expected: u64,
         found: u64,
     },
+    /// The log ends before an entry that the caller knows to be synced.
+    #[error("the log ends at index {last}, expected at least {durable}: it has lost entries")]
+    Behind { last: u64, durable: u64 },
     /// An earlier error stopped the log.
     #[error("the log stopped after an earlier error: {reason}")]
     Stopped { reason: String },

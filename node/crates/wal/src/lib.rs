@@ -22,8 +22,9 @@
 //! boundary: it was written or it is zero, and zero means the end of the log. If a record has a
 //! wrong checksum and one of its 512-byte sectors is all zeros, the power failed while it was being
 //! written: the record and everything after it are cut off, and a copy of the segment is kept as
-//! `.broken`. This applies only to the last segment. In any other segment, and for any other wrong
-//! checksum, the file is damaged and [`Wal::open`] returns the file and the offset.
+//! `.broken`. This applies only to the part of the last segment that is not known to be synced.
+//! Anywhere else, and for any other wrong checksum, the file is damaged and [`Wal::open`] returns the
+//! file and the offset.
 //!
 //! **Overwriting.** The log is append-only. An entry replaces an earlier one with the same index
 //! and all entries after it; a reader applies the records in order.
@@ -36,8 +37,9 @@
 //! clock or logging.
 //!
 //! The same calls write the same bytes as etcd's package `wal`. The modules specify the format:
-//! `names` the files, `record` their bytes, `write` the order of writes and syncs, and `open` the
-//! recovery. `docs/internals/member-files.md` has the assumptions about the disk.
+//! `names` the files, `record` their bytes, `write` the order of writes and syncs, `open` the
+//! recovery, and `synced` the one file that etcd does not have.
+//! `docs/internals/member-files.md` has the assumptions about the disk.
 #![forbid(unsafe_code)]
 
 mod decode;
@@ -49,6 +51,7 @@ mod names;
 mod open;
 mod record;
 mod spare;
+mod synced;
 #[cfg(test)]
 mod tests;
 mod write;

@@ -3,6 +3,7 @@
 //! ```text
 //! <sequence>-<index>.wal  a segment; both numbers are 16 lower-case hexadecimal digits
 //! 0.tmp, 1.tmp            the next segment: preallocated, without records; may be left over
+//! synced                  how far the last segment is durable; see `synced`
 //! <segment>.wal.broken    a copy of a segment from before a torn tail was cut off; never read
 //! ```
 //!
@@ -82,7 +83,7 @@ pub(crate) fn reject_foreign_files(disk: &dyn Disk, dir: &Path) -> Result<(), Er
 }
 
 fn is_leftover(disk: &dyn Disk, dir: &Path, name: &str) -> bool {
-    if name == LOST_AND_FOUND || name == TOUCH {
+    if name == LOST_AND_FOUND || name == TOUCH || name == crate::synced::NAME {
         return true;
     }
     // The caller returns AlreadyExists for these, which is the better error.

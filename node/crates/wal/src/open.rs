@@ -29,8 +29,9 @@
 //! A complete record behind a wrong length is damaged, not torn.
 //!
 //! A torn segment is copied to `.broken` and truncated before that frame. After a torn write, no
-//! record in the removed part was acknowledged. But the format cannot distinguish that from damage to
-//! a record whose own data has a sector of zeros.
+//! record in the removed part was acknowledged. The format cannot distinguish that from damage to a
+//! record whose own data has a sector of zeros, so the log must also reach the offset in the file
+//! `synced`, and the index that the database has applied. Both are checked before anything is changed.
 //!
 //! When a log is opened for writing, everything after its last record is cleared to zeros, and the
 //! segment, its directory and the parent directory are synced before the first write. So a record
@@ -53,6 +54,7 @@ use crate::error::Error;
 use crate::index::Index;
 use crate::names::{self, SegmentName};
 use crate::record::{Metadata, SnapshotRecord, kind};
+use crate::synced::Synced;
 
 /// The contents of a log after a snapshot.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -91,8 +93,9 @@ pub(crate) struct Tail {
 /// Reads the log after `after` without locking or changing any file, and ignores a torn tail. For
 /// tools, also on the log of a running member.
 pub fn read(disk: &dyn Disk, dir: &Path, after: &SnapshotRecord) -> Result<Recovered, Error> {
+    let synced = Synced::read(disk, dir);
     let segments = open_segments(disk, dir, after.index, OpenMode::Read)?;
-    Ok(replay(segments, dir, after)?.0)
+    Ok(replay(segments, dir, after, synced)?.0)
 }
 
 /// Returns the snapshot records that are not beyond the committed index, oldest first (etcd's
@@ -196,6 +199,7 @@ pub(crate) fn replay(
     segments: Vec<Segment>,
     dir: &Path,
     after: &SnapshotRecord,
+    synced: Option<Synced>,
 ) -> Result<(Recovered, Tail), Error> {
     let mut recovered = Recovered::default();
     let mut metadata = None;
@@ -275,6 +279,9 @@ pub(crate) fn replay(
             _ => {}
         }
     };
+    if let Some(synced) = synced {
+        synced.check(decoder.segment(), decoder.offset(), torn)?;
+    }
     if !snapshot_seen {
         return Err(Error::SnapshotNotFound { index: after.index, term: after.term });
     }
@@ -356,6 +363,22 @@ pub(crate) fn lock(segments: &[Segment]) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Fails if the log, whose last entry is `last`, lacks entries up to `durable`.
+pub(crate) fn check_reaches(tail: &Tail, last: u64, durable: u64) -> Result<(), Error> {
+    if last >= durable {
+        return Ok(());
+    }
+    if !tail.torn {
+        return Err(Error::Behind { last, durable });
+    }
+    Err(Error::Corrupt {
+        file: tail.segments.last().expect("a log has a segment").path.clone(),
+        offset: tail.offset,
+        expected: format!("the entries up to {durable}, which the database has applied"),
+        found: "a broken record".into(),
+    })
 }
 
 /// Prepares the last segment for writing: clears everything after its last record to preallocated

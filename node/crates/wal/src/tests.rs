@@ -1,5 +1,6 @@
 mod bits;
 mod crash;
+mod damage;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -127,11 +128,14 @@ fn a_late_preallocation_serves_the_next_cut_and_leaves_a_closed_log_alone() {
     };
     fill(&mut wal, 2);
     late.run().unwrap();
-    assert_eq!(disk.read_dir(dir()).unwrap().len(), 3);
+    assert_eq!(disk.read_dir(dir()).unwrap().len(), 4);
     fill(&mut wal, 3);
     drop(wal);
     after_close.run().unwrap();
-    assert_eq!(disk.read_dir(dir()).unwrap(), segments(&disk));
+    assert_eq!(
+        disk.read_dir(dir()).unwrap(),
+        [segments(&disk), vec!["synced".to_owned()]].concat()
+    );
     assert_eq!(open(&disk).unwrap().1.entries.len() as u64, index);
 }
 
@@ -177,7 +181,8 @@ fn sync_writes_all_saves_with_one_write_and_one_fdatasync() {
     wal.sync().unwrap();
     wal.sync().unwrap();
     let after = disk.stats();
-    assert_eq!((after.writes - before.writes, after.syncs - before.syncs), (1, 1));
+    // The second write is that of the file `synced`.
+    assert_eq!((after.writes - before.writes, after.syncs - before.syncs), (2, 1));
 }
 
 #[test]
@@ -444,6 +449,7 @@ fn a_torn_tail_is_truncated_and_a_copy_kept() {
     wal.sync().unwrap();
     let end = {
         let path = dir().join(&segments(&disk)[0]);
+        wal.set_unsafe_no_fsync(true);
         wal.save(None, &[entry(2, 1, &[9; 3000])]).unwrap();
         wal.sync().unwrap();
         let file = disk.open(&path, OpenMode::ReadWrite).unwrap();
@@ -693,7 +699,7 @@ fn writes_the_same_bytes_as_etcd() {
     });
     wal.close().unwrap();
     let names = RealDisk.read_dir(&etcd_log_dir()).unwrap();
-    assert_eq!(RealDisk.read_dir(&ours).unwrap(), names);
+    assert_eq!(RealDisk.read_dir(&ours).unwrap(), [&names[..], &["synced".to_owned()]].concat());
     for name in names {
         let [ours, theirs] = [&ours, &etcd_log_dir()]
             .map(|dir| platform::read_all(&RealDisk, &dir.join(&name), 1 << 20).unwrap());

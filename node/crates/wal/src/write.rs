@@ -6,6 +6,8 @@
 //! after its records. The new one is preallocated under its temporary name, gets its first records,
 //! is synced and renamed, and the directory is synced.
 //!
+//! After each sync, one more pwrite notes the offset in the file `synced`, which is not synced.
+//!
 //! After a failed write or sync the log tries to truncate the last segment to its synced part, and
 //! rejects all further calls.
 
@@ -25,6 +27,7 @@ use crate::names::{self, SegmentName};
 use crate::open::{self, Recovered};
 use crate::record::{self, Metadata, SnapshotRecord, kind};
 use crate::spare::{Preallocation, Spare, reserve_segment};
+use crate::synced::{self, Note, Synced};
 use crate::zeros::Zeros;
 use crate::{SEGMENT_BYTES, exists};
 
@@ -69,6 +72,9 @@ pub struct Wal {
     total: u64,
     /// Bytes of the tail that are durable.
     synced: u64,
+    /// The end of the last write, which the next sync writes to `note`.
+    last_write: Synced,
+    note: Note,
     zeros: Zeros,
     /// Whether records were buffered or written since the last sync.
     unsynced: bool,
@@ -128,7 +134,10 @@ impl Wal {
 
         let mut index = Index::default();
         index.add_segment(name, buffer.len() as u64);
+        let last_write = Synced::after(name.sequence, 0, &buffer);
         Ok(Wal {
+            last_write,
+            note: Note::begin(&disk, dir, last_write),
             disk,
             dir: dir.to_owned(),
             metadata,
@@ -165,6 +174,7 @@ impl Wal {
 
     /// [`Wal::open`] for a caller that knows that the entries up to `durable` were synced. Only the
     /// rest of the last segment is written again, which takes space on a copy-on-write file system.
+    /// A log that lacks such an entry is an error, and is not changed.
     pub fn open_durable_to(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -173,9 +183,14 @@ impl Wal {
     ) -> Result<(Wal, Recovered), Error> {
         let segments = open::open_segments(&*disk, dir, after.index, OpenMode::ReadWrite)?;
         open::lock(&segments)?;
-        let (mut recovered, tail) = open::replay(segments, dir, &after)?;
+        let (mut recovered, tail) = open::replay(segments, dir, &after, Synced::read(&*disk, dir))?;
+        let last_entry = recovered.entries.last().map_or(after.index, |entry| entry.index);
+        open::check_reaches(&tail, last_entry, durable)?;
         recovered.repaired = open::clear_after_tail(&disk, dir, &tail)?;
         open::sync_tail(&tail, durable)?;
+        let segment = tail.segments.last().expect("a log has a segment");
+        let last_write = Synced::of_segment(segment, tail.offset)?;
+        let note = Note::begin(&disk, dir, last_write);
         // The name of a segment may be only in the page cache, if the previous process ended
         // between the rename and the sync of the directory.
         sync_dir_and_parent(&*disk, dir)?;
@@ -196,6 +211,8 @@ impl Wal {
             written: tail.offset,
             total: 0,
             synced: tail.offset,
+            last_write,
+            note,
             zeros,
             unsynced: false,
             crc: tail.crc,
@@ -293,6 +310,9 @@ impl Wal {
             tail.sync_data()
         };
         self.check_io(result, "sync")?;
+        if !self.no_sync {
+            self.note.write(self.last_write);
+        }
         self.unsynced = false;
         self.synced = self.written;
         Ok(())
@@ -390,6 +410,8 @@ impl Wal {
     /// the log.
     pub fn discard(self) -> Result<(), Error> {
         let next = self.spare.lock().close().map(|(path, _)| path);
+        // It may not exist, and a new log replaces it.
+        let _ = self.disk.remove_file(&self.dir.join(synced::NAME));
         let segments = self.files.iter();
         let segments = segments.map(|(name, _)| self.dir.join(name.to_string()));
         for path in next.into_iter().chain(segments) {
@@ -426,6 +448,8 @@ impl Wal {
         }
         let result = self.tail().write_all_at(&self.buffer, self.written);
         self.check_io(result, "write")?;
+        let (name, _) = self.files.back().expect("a log has a tail");
+        self.last_write = Synced::after(name.sequence, self.written, &self.buffer);
         self.written += self.buffer.len() as u64;
         self.total += self.buffer.len() as u64;
         self.index.lock().set_tail_len(self.written);

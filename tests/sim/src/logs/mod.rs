@@ -61,6 +61,10 @@ impl Logs {
         offset: u64,
         bytes: &[u8],
     ) -> bool {
+        // This file has no records.
+        if path.ends_with("/synced") {
+            return false;
+        }
         let log = self.members.entry(machine).or_default();
         let unsynced = log.unsynced.entry(file).or_default();
         // Zeros ahead of the records.

@@ -42,7 +42,7 @@ pub enum Error {
     #[error("the leader's database was not installed: {0}")]
     ReceivedNewer(String),
     #[error(
-        "the log in {wal} ends at index {last}, but the database {db} has applied index {applied}: log files are missing. Restore them if you can. {remedy}"
+        "the log in {wal} ends at index {last}, but the database {db} has applied index {applied}: log files are missing, or the end of the last one is lost. Restore them if you can. {remedy}"
     )]
     LogBehind {
         wal: PathBuf,

@@ -44,7 +44,11 @@ pub(super) fn restart(
     // the other one comes to depend on it. Opening the log syncs the record of a received database.
     // An entry is applied only after its sync.
     let (mut wal, mut on_disk) =
-        Wal::open_durable_to(disk.clone(), &config.storage.wal_dir(), last.clone(), applied)?;
+        Wal::open_durable_to(disk.clone(), &config.storage.wal_dir(), last.clone(), applied)
+            .map_err(|error| match error {
+                wal::Error::Behind { last, durable } => log_behind(config, last, durable),
+                error => error.into(),
+            })?;
     if let Some(repair) = &on_disk.repaired {
         tracing::warn!(
             path = %repair.file.display(),
@@ -92,20 +96,7 @@ pub(super) fn restart(
     }
     let last_index = on_disk.entries.last().map_or(last.index, |entry| entry.index);
     if last_index < applied {
-        if config.cluster.force_new_cluster {
-            tracing::error!(
-                adjusted_commit_index = applied,
-                last_wal_entry_index = last_index,
-                "adjusted commit index is ahead of the last WAL entry"
-            );
-        }
-        return Err(Error::LogBehind {
-            wal: config.storage.wal_dir(),
-            last: last_index,
-            db: config.storage.database_path(),
-            applied,
-            remedy: log_replacement(config),
-        });
+        return Err(log_behind(config, last_index, applied));
     }
     let (indexed, loaded_cache) = index::load(disk, config, &mut writer, &mut committer)?;
     let history = History {
@@ -175,6 +166,24 @@ pub(super) fn restart(
         source: Source::Database,
         loaded_cache,
     })
+}
+
+/// The error for a log that ends at `last`, before the applied index of the database.
+fn log_behind(config: &Config, last: u64, applied: u64) -> Error {
+    if config.cluster.force_new_cluster {
+        tracing::error!(
+            adjusted_commit_index = applied,
+            last_wal_entry_index = last,
+            "adjusted commit index is ahead of the last WAL entry"
+        );
+    }
+    Error::LogBehind {
+        wal: config.storage.wal_dir(),
+        last,
+        db: config.storage.database_path(),
+        applied,
+        remedy: log_replacement(config),
+    }
 }
 
 /// Returns the initial members if the first start of a new cluster was interrupted between the

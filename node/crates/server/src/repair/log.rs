@@ -51,7 +51,9 @@ impl Log {
         let dir = config.storage.wal_dir();
         let records = wal::valid_snapshots(disk.as_ref(), &dir).map_err(unusable)?;
         let last = records.into_iter().max_by_key(|record| record.index).unwrap_or_default();
-        let (wal, on_disk) = Wal::open(disk.clone(), &dir, last.clone()).map_err(unusable)?;
+        let applied = applied_index(disk, config);
+        let opened = Wal::open_durable_to(disk.clone(), &dir, last.clone(), applied);
+        let (wal, on_disk) = opened.map_err(unusable)?;
         let position = Position {
             snapshot: Applied { index: last.index, term: last.term },
             terms: on_disk.entries.iter().map(|entry| entry.term).collect(),
@@ -60,7 +62,7 @@ impl Log {
         if position.hard_state == HardState::default() {
             return Err("the log is empty, so it may have lost a vote".to_owned());
         }
-        let needed = position.hard_state.commit.max(applied_index(disk, config));
+        let needed = position.hard_state.commit;
         if position.last_index() < needed {
             return Err(format!(
                 "the log ends at index {}, expected at least {needed}: it has lost entries",
