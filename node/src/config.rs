@@ -22,9 +22,9 @@ use crate::security::{self, Security};
 use crate::urls::{self, Listen, Listeners};
 use crate::values::{or_default, positive};
 
-/// The stages of `--v2-deprecation`. etcd accepts all of them and uses the first.
+/// The stages of `--v2-deprecation`. etcd 3.7 accepts all of them and uses the first.
 const V2_DEPRECATION: [&str; 4] =
-    ["write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
+    ["write-only", "write-only-skip-check", member::V2_DROP_DATA, "gone"];
 
 /// The shortest time between two pings of a client, as in grpc-go; shorter values are raised to it.
 const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -136,7 +136,8 @@ fn deprecated(given: &Given, warn: &mut Vec<String>) -> Result<()> {
             "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input.",
         ),
     ];
-    let given = flags.iter().filter(|(flag, _)| given.is_set(flag));
+    let has_effect = |flag| flag == "v2-deprecation" && member::may_drop_v2_keys(given);
+    let given = flags.iter().filter(|(flag, _)| given.is_set(flag) && !has_effect(*flag));
     warn.extend(given.map(|(_, words)| (*words).to_owned()));
     Ok(())
 }
@@ -395,7 +396,7 @@ mod tests {
                 "secret",
                 "--discovery-endpoints=a:1 --discovery-token=t --discovery-user=u",
             ),
-            ("v2-deprecation", "gone", ""),
+            ("v2-deprecation", "write-only-drop-data", ""),
             ("distributed-tracing-address", "a:1", TRACING),
             ("distributed-tracing-service-name", "other", TRACING),
             ("distributed-tracing-instance-id", "other", TRACING),

@@ -18,7 +18,7 @@ use std::io::Read as _;
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use crate::config::member::INITIAL_CLUSTER_DEFAULT;
+use crate::config::member::{INITIAL_CLUSTER_DEFAULT, V2_DROP_DATA};
 use crate::flags::{self, CLIENT_NAMES, Flag, Given, Kind};
 use yaml::{Mapping, Scalar, Value};
 
@@ -232,7 +232,7 @@ fn as_flag(flag: &Flag, scalar: &Scalar) -> Option<String> {
         | ("initial-cluster", INITIAL_CLUSTER_DEFAULT) => return None,
         ("self-signed-cert-validity", _) if number.as_deref() == Some("0") => return None,
         // And it does not check this one.
-        ("v2-deprecation", _) => return Some(flag.default.to_owned()),
+        ("v2-deprecation", stage) if stage != V2_DROP_DATA => return Some(flag.default.to_owned()),
         _ => {}
     }
     let converted = match flag.value_kind() {

@@ -185,12 +185,21 @@ pub(super) fn data_dir(given: &Given, warn: &mut Vec<String>) -> PathBuf {
     }
 }
 
+/// The stage of `--v2-deprecation` that accepts the loss of keys of the v2 API.
+pub(crate) const V2_DROP_DATA: &str = "write-only-drop-data";
+
+/// Whether `--v2-deprecation` has that stage.
+pub(super) fn may_drop_v2_keys(given: &Given) -> bool {
+    given.text("v2-deprecation").split(',').any(|stage| stage == V2_DROP_DATA)
+}
+
 /// The log, the snapshots and the database.
 pub(super) fn storage(given: &Given, data_dir: PathBuf) -> Result<Storage> {
     Ok(Storage {
         data_dir,
         wal_dir: Some(given.text("wal-dir")).filter(|d| !d.is_empty()).map(PathBuf::from),
         unsafe_no_fsync: given.bool("unsafe-no-fsync"),
+        may_drop_v2_keys: may_drop_v2_keys(given),
         memory_mlock: given.bool("memory-mlock"),
         snapshot_count: match positive(given, "snapshot-count")? {
             0 => 10_000,

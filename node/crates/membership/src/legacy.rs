@@ -44,8 +44,3 @@ pub fn read(request: &RequestV2) -> Result<LegacyRequest, String> {
         .map_err(|error| format!("{}: {error}", ignored()))?;
     Ok(LegacyRequest::Attributes { id, name, client_urls })
 }
-
-/// Whether a client of the v2 API writes a key. Such keys are below `/1`.
-pub(crate) fn writes_key(request: &RequestV2) -> bool {
-    matches!(request.method.as_str(), "PUT" | "POST") && request.path.starts_with("/1/")
-}

@@ -39,6 +39,7 @@ pub mod newer;
 mod reconcile;
 pub mod store;
 mod url;
+mod v2keys;
 pub mod v2store;
 mod version;
 
@@ -51,6 +52,7 @@ pub use raftpb::MemberId;
 pub use raftpb::conf::Member;
 pub use reconcile::{History, Reconciled};
 pub use url::{format_initial_cluster, parse_initial_cluster, parse_urls};
+pub use v2keys::V2Keys;
 pub use version::{DowngradeInfo, Version};
 
 /// Errors of the membership.

@@ -21,7 +21,7 @@ use raftpb::conf::decode_conf_change;
 use raftpb::{ConfChangeType, ConfState, Entry, EntryType, Snapshot};
 
 use crate::legacy::{self, LegacyRequest};
-use crate::{Change, Error, Member, MemberId, Membership, store, v2store};
+use crate::{Change, Error, Member, MemberId, Membership, V2Keys, store, v2store};
 
 type Members = BTreeMap<MemberId, Member>;
 
@@ -43,7 +43,7 @@ pub struct Reconciled {
     pub membership: Membership,
     /// What was wrong in the database, one sentence each.
     pub corrections: Vec<String>,
-    /// Whether clients have written keys through the v2 API. They are not served.
+    /// Whether keys of the v2 API may exist at the end of the log. They are not served.
     pub has_v2_keys: bool,
 }
 
@@ -63,14 +63,14 @@ impl Membership {
                 _ => members_at_snapshot(self, &conf_state, v2_store.as_ref())?,
             },
             removed: BTreeSet::new(),
-            has_v2_keys: false,
+            v2_keys: V2Keys::default(),
         };
         if let Some(v2_store) = v2_store {
             replay.removed.extend(v2_store.removed);
-            replay.has_v2_keys = v2_store.has_keys;
+            replay.v2_keys = v2_store.keys;
         }
         let added_later = replay.run(history);
-        let Replay { mut members, mut removed, has_v2_keys, .. } = replay;
+        let Replay { mut members, mut removed, v2_keys, .. } = replay;
 
         members.retain(|id, _| self.member(*id).is_some() || !self.is_removed(*id));
         // Before version 3.6, etcd may never change a record of the bucket after it has created it.
@@ -95,7 +95,7 @@ impl Membership {
         Ok(Reconciled {
             corrections: corrections(self, &membership, &conf_state),
             membership,
-            has_v2_keys,
+            has_v2_keys: !v2_keys.is_empty(),
         })
     }
 
@@ -186,7 +186,7 @@ struct Replay<'a> {
     members: Members,
     /// According to the snapshot and the entries so far.
     removed: BTreeSet<MemberId>,
-    has_v2_keys: bool,
+    v2_keys: V2Keys,
 }
 
 /// An entry that concerns the members.
@@ -249,7 +249,7 @@ impl Replay<'_> {
             },
             Err(_) => api::etcdserverpb::RequestV2::decode(entry.data.clone()).ok()?,
         };
-        self.has_v2_keys |= legacy::writes_key(&request);
+        self.v2_keys.apply(&request);
         match legacy::read(&request).ok()? {
             LegacyRequest::Attributes { id, name, client_urls } => {
                 Some(Event::Published { id, name, client_urls })

@@ -13,7 +13,7 @@ use raftpb::conf::go_json;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::{Member, MemberId, Membership, json};
+use crate::{Member, MemberId, Membership, V2Keys, json};
 
 /// Capacity of the ring buffer of events. The document contains every slot, even if it is empty.
 const EVENTS_MAX: usize = 1000;
@@ -55,8 +55,7 @@ pub fn removed(bytes: &[u8]) -> BTreeSet<MemberId> {
 pub(crate) struct Contents {
     pub(crate) members: BTreeMap<MemberId, Member>,
     pub(crate) removed: BTreeSet<MemberId>,
-    /// Whether it has keys of clients.
-    pub(crate) has_keys: bool,
+    pub(crate) keys: V2Keys,
 }
 
 /// Decodes a v2 store. Returns `None` if it is invalid or has no members; etcd 3.7 does not need it
@@ -78,7 +77,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Contents> {
         cluster: Tree,
         /// May be large and deep, so only the first level is kept.
         #[serde(rename = "1")]
-        keys: Option<Parent<BTreeMap<String, IgnoredAny>>>,
+        keys: Option<Parent<BTreeMap<String, Parent<IgnoredAny>>>>,
     }
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
@@ -111,12 +110,9 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Contents> {
     }
     let removed = directory("removed_members").filter_map(|(id, _)| MemberId::from_hex(id));
     let removed = removed.collect();
-    let keys = spaces.keys.and_then(|keys| keys.children);
-    (!members.is_empty()).then_some(Contents {
-        members,
-        removed,
-        has_keys: keys.is_some_and(|keys| !keys.is_empty()),
-    })
+    let keys = spaces.keys.and_then(|keys| keys.children).unwrap_or_default();
+    let keys = keys.into_iter().map(|(name, node)| (name, node.children.is_some()));
+    (!members.is_empty()).then_some(Contents { members, removed, keys: V2Keys(keys.collect()) })
 }
 
 /// A v2 store that supports only additions.

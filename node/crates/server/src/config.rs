@@ -105,6 +105,8 @@ pub struct Storage {
     pub wal_dir: Option<PathBuf>,
     /// `--unsafe-no-fsync`
     pub unsafe_no_fsync: bool,
+    /// `--v2-deprecation=write-only-drop-data`
+    pub may_drop_v2_keys: bool,
     /// `--memory-mlock`
     pub memory_mlock: bool,
     /// `--snapshot-count`
@@ -350,6 +352,7 @@ impl Default for Storage {
             data_dir: "default.etcd".into(),
             wal_dir: None,
             unsafe_no_fsync: false,
+            may_drop_v2_keys: false,
             memory_mlock: false,
             snapshot_count: 10_000,
             snapshot_catchup_entries: 5_000,

@@ -5,7 +5,7 @@
 //!
 //! Each module uses only modules above it in this list:
 //!
-//! - `version_hold`, [`config`], `damage`, `log_window`, [`request_text`]: the configuration, and
+//! - `version_hold`, [`config`], `damage`, `log_window`, `v2_keys`, [`request_text`]: the configuration, and
 //!   helpers.
 //! - [`state`]: the shared state of the threads: the stores, the progress of raft, information
 //!   about peers.
@@ -43,6 +43,7 @@ pub mod repair;
 pub mod request_text;
 pub mod start;
 mod state;
+mod v2_keys;
 mod version_hold;
 
 pub use self::metrics::process::{count_dropped_log_lines, observe_log};

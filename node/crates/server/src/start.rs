@@ -136,6 +136,7 @@ pub fn start(
     let last_snapshot = recovered.snapshot_index;
     let applied_bytes = snapshots::applied_bytes(&recovered);
     let needs_snapshot = applier.log_needs_snapshot(&recovered.entries);
+    let v2_keys = crate::v2_keys::Written::after(&recovered.entries);
 
     let shared = Shared::new(id, cluster_id, &config, &applier, &recovered, surroundings)?;
     let checker = reconfig_checker(&config.cluster, &config.raft, &shared);
@@ -175,6 +176,7 @@ pub fn start(
         &shared,
         applier,
         snapshots,
+        v2_keys,
     )?;
 
     let (changes, forwarded_changes) = ChangesToTest::new(checker.rule(), shared.progress.clone());
@@ -411,11 +413,13 @@ fn start_applier(
     shared: &Shared,
     applier: Applier,
     snapshots: Snapshots,
+    v2_keys: crate::v2_keys::Written,
 ) -> io::Result<(Loop, UnboundedReceiver<(u64, Reply)>)> {
     let (no_space, no_space_replies) = tokio::sync::mpsc::unbounded_channel();
     let applier_loop = ApplierLoop {
         applier,
         snapshots,
+        v2_keys,
         publisher: Publisher::new(
             shared.raft_inbox.clone(),
             shared.progress.clone(),

@@ -72,6 +72,8 @@ pub enum Error {
     #[error("{damage}. The automatic repair has failed: {reason}")]
     NotRepaired { damage: String, reason: String },
     #[error(transparent)]
+    V2Keys(#[from] crate::v2_keys::WouldDrop),
+    #[error(transparent)]
     Wal(#[from] wal::Error),
     #[error(transparent)]
     Snap(#[from] snap::Error),

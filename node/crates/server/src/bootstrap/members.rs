@@ -39,11 +39,6 @@ pub(super) fn store(
     for correction in &reconciled.corrections {
         tracing::warn!(correction, "corrected the members of the database");
     }
-    if reconciled.has_v2_keys {
-        tracing::warn!(
-            "the v2 store has keys: they are not served, and the next snapshot drops them. To keep them, stop this member and export them with etcd 3.5 (--enable-v2)"
-        );
-    }
     let changed = reconciled.membership.save_differences(writer)?;
     if changed {
         writer.end_local();

@@ -120,6 +120,9 @@ pub(super) fn restart(
             db: config.storage.database_path(),
         });
     }
+    if reconciled.has_v2_keys {
+        crate::v2_keys::allow_drop(&config.storage, &reconciled.membership)?;
+    }
     // A snapshot at the applied index needs no further commit.
     committer.sync_last_commit()?;
     if members::store(&reconciled, &mut writer)? {

@@ -46,6 +46,7 @@ use crate::metrics::stats::Stats;
 use crate::state::CurrentState;
 use crate::state::peer_diagnostics::PeerDiagnostics;
 use crate::state::progress::RaftProgress;
+use crate::v2_keys;
 
 /// After this number of entries the applied index and the responses are published, also within a
 /// batch. After a restart one batch may contain the whole log, and raft must see that entries are
@@ -90,6 +91,7 @@ pub(crate) struct ApplierLoop {
     /// Limits the log lines about requests that have failed.
     pub(crate) failed_requests: LogWindow,
     pub audit: Option<Arc<audit::Log>>,
+    pub v2_keys: v2_keys::Written,
 }
 
 impl ApplierLoop {
@@ -141,6 +143,10 @@ impl ApplierLoop {
             if let Flow::Stop = self.apply(part, inbox)? {
                 return Ok(Flow::Stop);
             }
+        }
+        if self.v2_keys.take() {
+            v2_keys::allow_drop(&self.snapshots.config, &self.applier.cluster().get())
+                .map_err(|error| error.to_string())?;
         }
         Ok(Flow::Continue)
     }
@@ -215,6 +221,9 @@ impl ApplierLoop {
             }
             began = ended;
             self.snapshots.applied_bytes += entry.data.len() as u64;
+            if outcome.ignored.is_some() {
+                self.v2_keys.note(entry);
+            }
             self.follow(outcome);
         }
         Ok(Flow::Continue)

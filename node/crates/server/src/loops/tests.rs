@@ -274,6 +274,7 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
     let hold = Arc::new(LogHold::new(shared.progress.clone(), Arc::default(), wal_dir));
     ApplierLoop {
         audit: None,
+        v2_keys: Default::default(),
         applier: bootstrapped.applier,
         publisher: Publisher::new(
             shared.inbox.clone(),

@@ -106,36 +106,59 @@ fn etcd_3_6_joins_after_a_downgrade() {
     world.join(0, Etcd3_6.plain());
 }
 
+/// Sends a request of the v2 API to the first member.
+fn request_v2(world: &mut World, request: &str, action: &str) {
+    let endpoint = world.nodes[0].member.endpoint();
+    world.until("a v2 request", |_| {
+        let mut stream = std::net::TcpStream::connect(&endpoint).expect("the member runs");
+        let mut response = String::new();
+        let _ = stream.write_all(format!("{request} HTTP/1.0\r\n\r\n").as_bytes());
+        let _ = stream.read_to_string(&mut response);
+        response.contains(&format!(r#""action":"{action}""#)).then_some(()).ok_or(response)
+    });
+}
+
+fn assert_stopped_by_v2_keys(world: &mut World, index: usize) {
+    let log = world.failure(index);
+    assert!(log.contains("does not serve and would drop"), "{log}");
+}
+
 #[test]
-fn a_directory_of_etcd_3_5_keeps_its_storage_version_and_its_v2_keys_are_reported() {
+fn keys_of_the_v2_api_stop_a_member_until_they_are_deleted_or_given_up() {
     let runs = [
         Etcd3_5_35.with(&["--enable-v2", "--snapshot-count=2"]),
         Etcd3_5_35.with(&["--enable-v2"]),
+        Etcd3_5_35.with(&["--snapshot-count=2"]),
     ];
     let Some(mut world) = World::start("directory_of_3_5", &runs) else {
         return;
     };
     world.await_version("3.5.0");
-    let endpoint = world.nodes[0].member.endpoint();
-    world.until("a v2 key", |_| {
-        let mut stream = std::net::TcpStream::connect(&endpoint).expect("the member runs");
-        let mut response = String::new();
-        let _ = stream.write_all(b"PUT /v2/keys/old?value=1 HTTP/1.0\r\n\r\n");
-        let _ = stream.read_to_string(&mut response);
-        response.contains(r#""action":"set""#).then_some(()).ok_or(response)
-    });
+    request_v2(&mut world, "PUT /v2/keys/old/key?value=1", "set");
     world.write(4);
     // The first member has the key in its snapshot, the second one in its log.
     for index in [0, 1] {
-        world.exchange(index, Quorate.plain());
-        let log = world.nodes[index].member.log_text();
-        assert!(log.contains("the v2 store has keys"), "{log}");
-        if index == 0 {
-            world.await_version("3.5.0");
-            let status = world.nodes[0].member.etcdctl().json(&["endpoint", "status"]);
-            assert_eq!(status[0]["Status"]["storageVersion"], "3.5.0");
-        }
+        world.nodes[index].member.terminate();
+        world.start_as(index, Quorate.plain());
+        assert_stopped_by_v2_keys(&mut world, index);
+        world.start_as(index, runs[index].clone());
+        world.agree();
     }
+    request_v2(&mut world, "GET /v2/keys/old/key", "get");
+
+    world.exchange(2, Quorate.with(&["--v2-deprecation=write-only-drop-data"]));
+    world.await_version("3.5.0");
+    let status = world.nodes[2].member.etcdctl().json(&["endpoint", "status"]);
+    assert_eq!(status[0]["Status"]["storageVersion"], "3.5.0");
+
+    world.lead(0);
+    request_v2(&mut world, "DELETE /v2/keys/old?recursive=true", "delete");
+    world.agree();
+    world.exchange(1, Quorate.plain());
+    // A key that is written while the member runs.
+    world.lead(0);
+    request_v2(&mut world, "PUT /v2/keys/new?value=1", "set");
+    assert_stopped_by_v2_keys(&mut world, 1);
 }
 
 #[test]
