@@ -343,8 +343,23 @@ fn of_member(
 
 /// Checks whether the members agree on membership, leader and version.
 fn agreement(cluster: &Cluster, findings: &mut Vec<Finding>) {
+    for (id, processes) in &cluster.duplicated {
+        let names = processes.iter().map(|(name, endpoint)| format!("{name} ({endpoint})"));
+        let names: Vec<String> = names.collect();
+        findings.push(Finding::new(
+            Severity::Critical,
+            "member_duplicated",
+            Some(*id),
+            format!(
+                "{} answer with the same member ID, {id:x}: they are separate clusters with separate data, and this report describes only one",
+                names.join(" and ")
+            ),
+            "stop the clients, and save a snapshot of each, since each may have writes of its own; then restore one snapshot on all machines, each with its --name, --initial-cluster and --initial-advertise-peer-urls",
+        ));
+    }
     if let Some((ids, _)) = cluster.lists.first()
         && cluster.lists.len() > 1
+        && cluster.duplicated.is_empty()
     {
         let names = |ids: &[u64]| {
             let names: Vec<String> = ids.iter().map(|id| cluster.name(*id)).collect();

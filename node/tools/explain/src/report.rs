@@ -49,6 +49,8 @@ pub(crate) struct Cluster {
     /// The distinct member lists, each with the members that have it. The first is the leader's or,
     /// without a leader's answer, that of the member with the highest applied index.
     pub(crate) lists: Vec<(Vec<u64>, Vec<Listed>)>,
+    /// The IDs that several processes use, each with the names and endpoints of those.
+    pub(crate) duplicated: BTreeMap<u64, Vec<(String, String)>>,
     pub(crate) quorum: Arithmetic,
     /// How many healthy voters may fail before the quorum is lost.
     pub(crate) failures_tolerated: usize,
@@ -200,9 +202,29 @@ fn cluster(id: u64, polled: &[&PolledEndpoint], failures: &[(&str, &str)]) -> Cl
         alarms: answers.iter().flat_map(|(_, answer)| answer.alarms.iter().cloned()).collect(),
         members,
         lists,
+        duplicated: duplicated(&answers),
         quorum: now,
         verdicts,
     }
+}
+
+/// See [`Cluster::duplicated`]. A process publishes its name and client URLs before it serves, so all
+/// endpoints of one process list the same for it.
+fn duplicated(answers: &[(&str, &Answer)]) -> BTreeMap<u64, Vec<(String, String)>> {
+    let mut processes: BTreeMap<u64, BTreeMap<_, &str>> = BTreeMap::new();
+    for (endpoint, answer) in answers {
+        if let Some(own) = answer.members.iter().find(|listed| listed.id == answer.member) {
+            let of_id = processes.entry(own.id).or_default();
+            of_id.entry((&own.name, &own.client_urls)).or_insert(endpoint);
+        }
+    }
+    processes.retain(|_, of_id| of_id.len() > 1);
+    let named = processes.into_iter().map(|(id, of_id)| {
+        let names =
+            of_id.into_iter().map(|((name, _), endpoint)| (name.clone(), endpoint.to_owned()));
+        (id, names.collect())
+    });
+    named.collect()
 }
 
 /// See [`Cluster::lists`].

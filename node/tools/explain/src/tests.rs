@@ -428,6 +428,21 @@ fn the_endpoints_belong_to_two_clusters() {
 }
 
 #[test]
+fn one_id_with_several_names_is_several_clusters() {
+    let restored = |number| {
+        let mut answer = answer(A, &[A]);
+        answer.members[0].name = format!("m{number}");
+        PolledEndpoint { endpoint: format!("10.0.0.{number}:2379"), answer: Ok(answer) }
+    };
+    let found = codes(&observed(vec![restored(1), restored(2), restored(3)]));
+    assert_eq!(found[0], "member_duplicated");
+    assert!(!found.contains(&"memberships_differ"), "{found:?}");
+
+    let alias = PolledEndpoint { endpoint: "localhost:2379".to_owned(), ..restored(1) };
+    assert!(!codes(&observed(vec![restored(1), alias])).contains(&"member_duplicated"));
+}
+
+#[test]
 fn an_unlisted_endpoint_does_not_answer() {
     let mut endpoints = healthy(&[A, B, C]);
     endpoints.push(PolledEndpoint {

@@ -414,6 +414,19 @@ fn joiners(outputs: &mut Outputs) {
         attempt
     };
     case("a copy of the directory of a member that runs", elsewhere().with_members(&[]));
+    let mut restored = Cluster::prepare(&Spec::of(Kind::Quorate, 1)).expect("the programs exist");
+    let mut twin = Attempt::new(dir.path());
+    let snapshot = dir.path().join("snapshot.db").display().to_string();
+    two.etcdctl().ok(&["snapshot", "save", &snapshot]);
+    for data in [&restored.members[0].data_dir, &twin.data] {
+        let mut restore =
+            std::process::Command::new(tool("etcdutl").expect("it is next to etcdctl"));
+        restore.args(["snapshot", "restore", &snapshot, "--data-dir"]).arg(data);
+        assert!(restore.output().expect("etcdutl runs").status.success());
+    }
+    restored.members[0].start();
+    twin = twin.with_members(&[("m0", &restored.members[0].peer_url)]);
+    case("one snapshot, restored on each machine without the flags of the cluster", twin);
     two.members[0].kill();
     case("the data of another cluster", elsewhere().with_members(&[("m0", &url)]));
     set_storage_version(&copied, "3.8.0");

@@ -45,6 +45,7 @@ pub async fn check_restart(config: &Config, bootstrapped: &Bootstrapped) -> Resu
     );
     other_process?;
     versions?;
+    check_twins(config, bootstrapped, &given).await?;
     let of_cluster = listed.iter().chain(&given).filter_map(|report| {
         let (theirs, members) = report.result.as_ref().ok()?;
         (*theirs == disk).then_some((report.url.as_str(), members.as_slice()))
@@ -55,6 +56,13 @@ pub async fn check_restart(config: &Config, bootstrapped: &Bootstrapped) -> Resu
     }
     if !of_cluster.is_empty() {
         return Ok(());
+    }
+    let was_always_alone = members.members().count() == 1 && members.removed().next().is_none();
+    if was_always_alone && config.cluster.peer_urls_by_name().len() > 1 {
+        tracing::warn!(
+            data_dir = %config.storage.data_dir.display(),
+            "--initial-cluster has several members, but the data has only this one, so it serves as a cluster of its own; if a snapshot was restored on each machine, stop all, and restore it with --name, --initial-cluster and --initial-advertise-peer-urls"
+        );
     }
     let own: Vec<MemberInfo> = members.members().cloned().collect();
     let dir = config.storage.data_dir.display().to_string();
@@ -113,6 +121,41 @@ pub async fn check_other_process(
             let urls = config.cluster.advertise_peer_urls.join(",");
             return Err(Error::Other(format!(
                 "member {id} is already running at {url}: this data directory is a copy of its directory. Two processes of one member could vote twice. To run the copy as a cluster of its own, start it with --force-new-cluster and give it its own URL: `etcdctl --endpoints={endpoints} member update {id} --peer-urls={urls}`; to run an additional member, add it (`etcdctl member add`) and start it with an empty directory"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no other member of `--initial-cluster` runs with the ID of this one. A restore without the
+/// flags of a cluster gives every directory the same IDs, and each is then a cluster of its own.
+async fn check_twins(
+    config: &Config,
+    bootstrapped: &Bootstrapped,
+    given: &[ClusterReport],
+) -> Result<(), Error> {
+    let id = bootstrapped.id;
+    let cluster = ClusterId(bootstrapped.cluster_id);
+    let peer_client = peer_client(config).within(TIME_LIMIT);
+    for ClusterReport { name, url, result } in given {
+        // A real peer is listed by its cluster, which lists this member at its own URL. It gets no
+        // message for another ID, which early releases of etcd 3.5 would accept.
+        let shows_real_peer = |member: &MemberInfo| {
+            if member.id == id {
+                member.peer_urls.iter().any(|own| config.cluster.advertise_peer_urls.contains(own))
+            } else {
+                member.name == *name || member.peer_urls.contains(url)
+            }
+        };
+        let Ok((theirs, members)) = result else { continue };
+        let may_be_twin =
+            members.iter().all(|member| member.id == id) || !members.iter().any(shows_real_peer);
+        if *theirs == cluster
+            && may_be_twin
+            && matches!(peer_client.is_member(url, cluster, id, None).await, Ok(true))
+        {
+            return Err(Error::Other(format!(
+                "{name} of --initial-cluster runs at {url} with the same member ID as this member, {id}, so each would serve as a cluster of its own: their directories are copies, or were restored without the flags of the cluster. Restore the snapshot on each machine with its --name, --initial-cluster and --initial-advertise-peer-urls; or keep {name}, add this member to it (`etcdctl member add`), and start it with an empty directory"
             )));
         }
     }
