@@ -306,6 +306,13 @@ mod tests {
     }
 
     #[test]
+    fn only_the_stage_of_v2_deprecation_that_has_an_effect_is_read() {
+        let stage = |text| read(text).0.text("v2-deprecation").to_owned();
+        assert_eq!(stage("v2-deprecation: write-only-drop-data"), V2_DROP_DATA);
+        assert_eq!(stage("v2-deprecation: not-yet"), "write-only");
+    }
+
+    #[test]
     fn a_key_with_a_former_name_yields_to_the_new_one_and_may_be_invalid() {
         let (given, warnings) = read(
             "experimental-corrupt-check-time: 1h\ncorrupt-check-time: 1m\nexperimental-memory-mlock: {a: b}\nexperimental-compaction-batch-limit: many\n",

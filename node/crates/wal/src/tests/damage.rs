@@ -127,9 +127,6 @@ fn without_a_note_nothing_is_cut_that_the_database_has_applied() {
 #[test]
 fn the_note_of_a_release_is_read() {
     let (disk, offsets) = log(3);
-    if std::env::var_os("RECORD_ONCE").is_some() {
-        std::fs::write("testdata/synced-0.3.0", content(&disk, synced::NAME)).unwrap();
-    }
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/synced-0.3.0");
     disk.remove_file(&dir().join(synced::NAME)).unwrap();
     overwrite(&disk, synced::NAME, 0, &std::fs::read(fixture).unwrap());
