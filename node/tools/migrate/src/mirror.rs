@@ -180,7 +180,7 @@ impl Mirror<'_> {
         let consequence = auth_bypass::consequence(&affected);
         if !self.flags.allow_auth_bypass {
             return Err(Interruption::Fatal(anyhow!(
-                "{consequence}; omit --freeze and --stop-writes and stop all clients before the switch, or upgrade the source and list all its members in --endpoints, or accept this with --allow-auth-bypass"
+                "{consequence}; upgrade the source and list all its members in --endpoints, or set --no-freeze and stop all clients before the switch, or accept this with --allow-auth-bypass"
             )));
         }
         note(format_args!("warning: {consequence}; stop the source directly after the switch"));

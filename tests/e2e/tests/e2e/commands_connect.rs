@@ -92,7 +92,7 @@ fn every_command_logs_in_by_flags_and_by_variables() {
         let dir = cluster.dir().join(format!("output-{number}"));
         std::fs::create_dir(&dir).expect("the directory is writable");
         let dir = dir.display();
-        let mirror = format!("migrate mirror --switch --data-dir={dir}/mirror");
+        let mirror = format!("migrate mirror --switch --no-freeze --data-dir={dir}/mirror");
         let save = format!("save --store={dir} --directory=d --name=n");
         for (program, words, expected) in [
             (&quorate(), "explain", "nothing looks wrong"),

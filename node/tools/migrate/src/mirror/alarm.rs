@@ -59,7 +59,7 @@ impl Alarm {
         let rest = if kind == AlarmType::Corrupt {
             "it also rejects deletions, and no lease expires"
         } else {
-            "deletions and the expiry of leases continue, which --freeze would stop"
+            "deletions and the expiry of leases continue, because of --stop-writes"
         };
         note(format_args!(
             "the source rejects puts from now on, until `etcdctl alarm disarm`; {rest}"

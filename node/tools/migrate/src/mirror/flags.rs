@@ -12,7 +12,7 @@ use super::new_member::{NO_START, NewMember, Place, ReadMember};
 /// Copies a running cluster that Quorate cannot join, with its revisions, leases, users and roles.
 ///
 /// The command follows the source into the data directory of a new cluster with one member, and prints
-/// its lag. On SIGUSR1 it completes the directory as soon as the source has no further writes, and
+/// its lag. On SIGUSR1 it stops the writes of the source with an alarm, completes the directory, and
 /// exits. Then stop the source, and only then start the member. An interrupted mirror starts again
 /// from a new snapshot.
 #[derive(Args)]
@@ -49,9 +49,12 @@ pub(crate) struct Flags {
     #[arg(long)]
     pub(super) switch: bool,
     /// At the switch, raise the alarm CORRUPT in the source, so that no key changes and no lease
-    /// expires in it; `etcdctl alarm disarm` ends that
+    /// expires in it; `etcdctl alarm disarm` ends that. This is the default
     #[arg(long)]
     freeze: bool,
+    /// Raise no alarm, because you stop all clients before the switch; a later write is not copied
+    #[arg(long, conflicts_with_all = ["freeze", "stop_writes"])]
+    no_freeze: bool,
     /// Raise only the alarm NOSPACE, which rejects puts and new leases, but no deletions
     #[arg(long)]
     stop_writes: bool,
@@ -62,7 +65,13 @@ pub(crate) struct Flags {
 
 impl Flags {
     pub(super) fn alarm(&self) -> Option<AlarmType> {
-        self.freeze.then_some(AlarmType::Corrupt).or(self.stop_writes.then_some(AlarmType::Nospace))
+        if self.no_freeze {
+            None
+        } else if self.stop_writes && !self.freeze {
+            Some(AlarmType::Nospace)
+        } else {
+            Some(AlarmType::Corrupt)
+        }
     }
 
     pub(super) fn new_member(&self, read: ReadMember) -> Result<NewMember> {

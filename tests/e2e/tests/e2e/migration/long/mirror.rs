@@ -144,9 +144,9 @@ fn the_source_of_a_mirror_keeps_checking_permissions() {
             return;
         };
         let old = world.members[OLD].client_url.clone();
-        for (number, flag) in ["--freeze", "--stop-writes"].into_iter().enumerate() {
+        for (number, flag) in ["--switch", "--switch --stop-writes"].into_iter().enumerate() {
             let dir = path(&world, &format!("copy-{number}"));
-            let words = format!("--user=root:secret --switch {flag} --data-dir={}", dir.display());
+            let words = format!("--user=root:secret {flag} --data-dir={}", dir.display());
             let (code, output) = end(spawn_mirror(&world, &words));
             assert_eq!(code, Some(i32::from(is_affected)), "{output}");
             assert_eq!(output.contains("--allow-auth-bypass"), is_affected, "{output}");

@@ -199,7 +199,8 @@ fn the_check_a_mirror_and_a_restore_refuse_it_until_the_downgrade() {
 
     let mut mirrored = new_member(&source, Kind::Quorate, "mirrored");
     let mut mirror = Command::new(quorate());
-    mirror.args(["migrate", "mirror", "--switch", &endpoints]).args(mirrored.restore_flags("new"));
+    mirror.args(["migrate", "mirror", "--switch", "--no-freeze", &endpoints]);
+    mirror.args(mirrored.restore_flags("new"));
     assert_refused(&mut mirror, "storage version 3.8.0");
     assert!(contents(&mirrored.data_dir).is_empty());
 
