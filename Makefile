@@ -193,7 +193,7 @@ run-kube: need-rust need-go
 KUBE_CLUSTER = $(TARGET)/debug/kube-cluster
 
 kube-tools: need-rust need-go
-	@cargo xtask tools etcd etcd-3.5.35 kube kubeload helm kube-node containerd coredns
+	@cargo xtask tools etcd etcd-3.5.37 kube kubeload helm kube-node containerd coredns
 
 # The version to upgrade to is a second build of the same source. The current one is built last and remains in the target
 # folder.

@@ -287,7 +287,7 @@ fn node_image(name: &str) -> Result<Image> {
         let run = json!({ "Entrypoint": ["/pause"], "WorkingDir": "/" });
         (run, vec![layer])
     } else {
-        layer.file("usr/local/bin/etcd", 0o755, tool("etcd-3.5.35")?);
+        layer.file("usr/local/bin/etcd", 0o755, tool("etcd-3.5.37")?);
         layer.file("usr/local/bin/etcdctl", 0o755, tool("etcdctl")?);
         let mut needed = BTreeSet::new();
         for name in ["bash", "rm"] {

@@ -86,7 +86,7 @@ const CONTAINERD_LINK_FLAGS: &str =
 pub(crate) const NODE: &[&str] = &["kube-node", "containerd", "coredns"];
 
 /// Releases of etcd that only the long suite `migration` uses. They are built only if they are named.
-pub(crate) const MIGRATION: &[&str] = &["etcd-3.5.30", "etcd-3.5.37"];
+pub(crate) const MIGRATION: &[&str] = &["etcd-3.5.30"];
 
 /// Test programs of other projects. Only the long suite with the same name uses each toolset, so they
 /// are built only if they are named.
@@ -421,7 +421,7 @@ const TOOLSETS: &[Toolset] = &[
             version: Some(("--version", "etcd Version: 3.5.35")),
         }],
     },
-    // The oldest release that may move with auth.
+    // With auth, the oldest release that differs from Quorate only during an alarm.
     Toolset {
         name: "etcd-3.5.30",
         module: "tests/tools/etcd-3.5.30",

@@ -13,8 +13,6 @@ pub(crate) enum Reach {
     Auth,
     /// An alarm is active.
     Alarm,
-    /// Both.
-    AlarmWithAuth,
     /// Any, but only with a rare request, which also splits a cluster without Quorate or crashes etcd.
     Request,
 }
@@ -52,10 +50,11 @@ pub(crate) const DIFFERENCES: &[Difference] = &[
         reach: Reach::Alarm,
         ends_with: &[release(5, 33), release(6, 14), release(7, 1)],
     },
-    // The applier for an alarm replaces the one for auth, until the member restarts.
+    // The applier for an alarm replaces the one for auth, until the member restarts. An alarm can
+    // come at any time, and ordinary clients have outdated tokens, so auth alone counts.
     Difference {
         entry: "a request without permission or with an outdated token during an alarm",
-        reach: Reach::AlarmWithAuth,
+        reach: Reach::Auth,
         ends_with: &[release(5, 36)],
     },
     // Only the last change of the alarms counts, until the member restarts.
@@ -109,7 +108,7 @@ pub(crate) fn first_without(reaches: &[Reach], version: Version) -> Version {
 /// The release to advise in place of `version`: the first of its series that agrees with Quorate in
 /// every state of a cluster.
 pub(crate) fn advised(version: Version) -> Version {
-    first_without(&[Reach::Auth, Reach::Alarm, Reach::AlarmWithAuth], version)
+    first_without(&[Reach::Auth, Reach::Alarm], version)
 }
 
 #[cfg(test)]

@@ -192,7 +192,7 @@ const CASES: &[Case] = &[
     (|seen| seen.versions("3.7.0"), "both: version_differs_in_alarm@1@2@3"),
     (|seen| { seen.status(1).version = "3.6.10".into(); seen.login(jwt(2048)); }, "not_yet: version_applies_differently@2 log_replayed tokens_jwt"),
     (|seen| { seen.status(1).version = "3.6.11".into(); seen.login(jwt(2048)); }, "both: version_differs_in_alarm@2 log_replayed tokens_jwt"),
-    (|seen| { seen.versions("3.5.35"); seen.login(jwt(2048)); }, "both: version_differs_in_alarm@1@2@3 log_replayed tokens_jwt v2_unchecked"),
+    (|seen| { seen.versions("3.5.35"); seen.login(jwt(2048)); }, "not_yet: version_applies_differently@1@2@3 log_replayed tokens_jwt v2_unchecked"),
     (|seen| { seen.versions("3.5.36"); seen.login(jwt(2048)); }, "both: log_replayed tokens_jwt v2_unchecked"),
     (|seen| { seen.status(1).version = "3.6.13".into(); seen.alarm("NOSPACE") }, "not_yet: alarm_nospace@2 version_applies_differently@2"),
     (|seen| { seen.status(1).version = "3.6.13".into(); seen.status(0).database_bytes = 1_750_000_000 }, "not_yet: version_applies_differently@2 space_low@1"),
@@ -310,7 +310,8 @@ fn each_observation_has_its_findings_and_each_code_a_case() {
 #[test]
 fn a_release_that_applies_entries_differently_names_its_successor() {
     for (version, expected) in [
-        ("3.5.16", "3.5.30 or newer first; from 3.5.36 on, it also agrees during an alarm"),
+        ("3.5.16", "3.5.36 or newer first"),
+        ("3.5.30", "3.5.36 or newer first"),
         ("3.6.8", "3.6.11 or newer first; from 3.6.14 on, it also agrees during an alarm"),
     ] {
         let mut observed = healthy(3);

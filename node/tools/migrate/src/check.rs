@@ -62,7 +62,7 @@ pub(crate) struct Flags {
     /// [default: join if a flag of the new member is given, otherwise both]
     #[arg(long, value_name = "METHOD", value_parser = method)]
     method: Option<Method>,
-    /// Check the way back to this version of etcd, such as 3.7 or 3.5.35, and print its flags
+    /// Check the way back to this version of etcd, such as 3.7 or 3.5.37, and print its flags
     #[arg(long, value_name = "VERSION", value_parser = to_etcd)]
     to_etcd: Option<Target>,
     /// An existing directory on the file system that will have Quorate's data

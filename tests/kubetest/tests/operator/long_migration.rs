@@ -196,7 +196,7 @@ fn in_back_and_in_again(test: &str, program: &str, access: Access) {
 fn etcd_3_5_of_bitnami_moves_in_back_and_in_again() {
     in_back_and_in_again(
         "etcd_3_5_of_bitnami_moves_in_back_and_in_again",
-        "etcd-3.5.35",
+        "etcd-3.5.37",
         Access::Bitnami,
     );
 }
@@ -353,7 +353,7 @@ fn joined(
     access: Access,
     change: &Value,
 ) -> Option<(Cluster, Source, Arc<Clients>, Operator)> {
-    let (cluster, source) = prepare(test, "etcd-3.5.35", access)?;
+    let (cluster, source) = prepare(test, "etcd-3.5.37", access)?;
     let clients = source.start_clients(LIGHT_LOAD);
     let operator = Operator::start(cluster.world(), &Options::of(&cluster.ns.name));
     cluster.apply(&with(joining(&cluster, &source, "Joined"), change));
@@ -424,7 +424,7 @@ fn the_hook_and_the_pods_of_bitnami_do_not_stop_a_migration() {
 #[test]
 fn a_source_that_cannot_move_stays_as_it_is() {
     let Some((cluster, source)) =
-        prepare("a_source_that_cannot_move_stays_as_it_is", "etcd-3.5.35", Access::Bitnami)
+        prepare("a_source_that_cannot_move_stays_as_it_is", "etcd-3.5.37", Access::Bitnami)
     else {
         return;
     };

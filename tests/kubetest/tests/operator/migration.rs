@@ -71,7 +71,7 @@ fn a_release_of_bitnami_moves_with_the_commands_of_the_page() {
     };
     let mut cluster = Cluster::planned(world, "bitnami");
     cluster.name = "store".to_owned();
-    let source = Source::start(&cluster, "etcd-3.5.35", 1, Access::Bitnami);
+    let source = Source::start(&cluster, "etcd-3.5.37", 1, Access::Bitnami);
     let clients = source.start_clients(LIGHT_LOAD);
     let old_service = service(&cluster);
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));

@@ -60,11 +60,8 @@ struct State {
 
 /// The code, the message and the next step of each finding.
 fn of_release(version: Version, state: State) -> Vec<(Code, String, String)> {
-    let (always, in_alarm, requests): (&[Reach], &[Reach], &[Reach]) = if state.has_auth {
-        (&[Reach::Auth], &[Reach::Alarm, Reach::AlarmWithAuth], &[Reach::Request])
-    } else {
-        (&[], &[Reach::Alarm], &[Reach::Request])
-    };
+    let always: &[Reach] = if state.has_auth { &[Reach::Auth] } else { &[] };
+    let in_alarm: &[Reach] = &[Reach::Alarm];
     let both = [always, in_alarm].concat();
     let reachable = if state.expects_alarm { &both[..] } else { always };
     let advised = differences::first_without(&both, version);
@@ -90,7 +87,7 @@ fn of_release(version: Version, state: State) -> Vec<(Code, String, String)> {
         );
         found.push((Code::VersionDiffersInAlarm, differs(entries), next_step));
     }
-    if let Some(entries) = entries(requests, version) {
+    if let Some(entries) = entries(&[Reach::Request], version) {
         let mut next_step = "send no such request to an etcd member during the move".to_owned();
         if !state.has_auth && differences::first_without(&[Reach::Auth], version) > version {
             next_step += ", and do not enable auth";

@@ -112,6 +112,9 @@ fn the_next_steps_have_the_flags_in_the_words_of_the_version() {
 fn a_release_that_would_disagree_is_a_blocker() {
     let mut observed = held();
     observed.login(Some(Token::Simple));
+    assert!(to_etcd(&observed, "3.5.35").report.findings.iter().any(|finding| {
+        finding.code == Code::VersionAppliesDifferently && finding.next_step.contains("3.5.36")
+    }));
     assert_eq!(to_etcd(&observed, "3.6.10").report.verdict, Verdict::NotYet);
     assert_eq!(to_etcd(&observed, "3.6.11").report.verdict, Verdict::Ready(Method::InPlace));
     assert!(to_etcd(&observed, "3.6").report.procedure.concat().contains("etcd 3.6.14 "));

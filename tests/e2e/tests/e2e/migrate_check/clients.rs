@@ -117,6 +117,7 @@ fn a_compacted_history_and_the_cause_of_a_rejected_login_are_named() {
     etcdctl.ok(&["auth", "enable"]);
     for (user, password, part) in [
         ("admin", "SECRET", "warning compaction_unseen"),
+        ("admin", "SECRET", "blocker version_applies_differently"),
         ("admin", "SECRET\n", "a line break"),
         ("root", "SECRET", "created with --no-password"),
     ] {

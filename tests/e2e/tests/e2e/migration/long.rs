@@ -56,7 +56,8 @@ fn a_learner_that_drops_a_past_write_is_found_and_a_snapshot_repairs_it() {
 }
 
 /// Each row has a cluster of Quorate and these releases, and whether auth is enabled. 3.5.16 is the
-/// oldest release that the check accepts, and 3.5.30 the oldest with auth.
+/// oldest release that the check accepts, and with auth 3.5.30 the oldest that differs only during an
+/// alarm.
 macro_rules! mixes {
     ($($name:ident: $releases:expr, $has_auth:literal;)*) => {$(
         #[test]

@@ -6,7 +6,7 @@ use api::etcdserverpb as pb;
 
 use super::clients::{Clients, Load};
 use super::page::Step;
-use super::world::{Access, ETCD_3_5, PATIENCE, Source, World};
+use super::world::{Access, ETCD_3_5_35, PATIENCE, Source, World};
 
 const LOAD: Load =
     Load { write_pause: std::time::Duration::from_millis(50), leases: 20, ttl_s: 120 };
@@ -15,7 +15,7 @@ pub(super) const EQUAL: &str = "to switch, run `kill -USR1 ";
 
 #[test]
 fn a_mirror_has_the_revisions_leases_and_users_of_etcd_3_5() {
-    run(ETCD_3_5, Access::Password, 200, 100);
+    run(ETCD_3_5_35, Access::Password, 200, 100);
 }
 
 /// Starts the mirror of the page on a new machine, and waits until it has caught up.

@@ -31,7 +31,9 @@ pub(super) struct Source {
     tool: &'static str,
 }
 
-pub(super) const ETCD_3_5: Source = Source { version: "3.5", tool: "etcd-3.5.35" };
+pub(super) const ETCD_3_5: Source = Source { version: "3.5", tool: "etcd-3.5.37" };
+/// The last release that checks no permissions during an alarm.
+pub(super) const ETCD_3_5_35: Source = Source { version: "3.5", tool: "etcd-3.5.35" };
 pub(super) const ETCD_3_6: Source = Source { version: "3.6", tool: "etcd-last-release" };
 pub(super) const ETCD_3_7: Source = Source { version: "3.7", tool: "etcd" };
 

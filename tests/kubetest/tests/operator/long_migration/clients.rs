@@ -18,7 +18,7 @@ fn clients_without_a_certificate_block_until_the_members_admit_them() {
         return;
     };
     let cluster = Cluster::planned(world, "anonymous");
-    let source = Source::start(&cluster, "etcd-3.5.35", 1, Access::TlsWithoutCertificates);
+    let source = Source::start(&cluster, "etcd-3.5.37", 1, Access::TlsWithoutCertificates);
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let change = json!({
         "replicas": 1,
@@ -57,7 +57,7 @@ fn a_root_without_a_password_moves_with_the_commands_of_the_status() {
         return;
     };
     let cluster = Cluster::planned(world, "passwordless");
-    let source = Source::start(&cluster, "etcd-3.5.35", 1, Access::Tls);
+    let source = Source::start(&cluster, "etcd-3.5.37", 1, Access::Tls);
     let etcdctl = source.pods().etcdctl();
     for command in [
         "auth disable",

@@ -40,7 +40,7 @@ fn move_out(test: &str, generation: u32, replicas: u32) {
         "helm install shop {chart} --set=etcd.generation={generation},etcd.replicaCount={replicas} \
          --set=etcd.auth.rbac.rootPassword={PASSWORD}"
     ));
-    let source = Source::start(&cluster, "etcd-3.5.35", replicas as usize, Access::Bitnami);
+    let source = Source::start(&cluster, "etcd-3.5.37", replicas as usize, Access::Bitnami);
     source.pods().has_pre_stop = generation <= 10;
     let etcdctl = source.pods().etcdctl();
     etcdctl.ok(&["put", "key", "value"]);

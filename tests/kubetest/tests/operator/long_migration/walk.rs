@@ -92,7 +92,7 @@ fn walk(world: &'static World, seed: u64) {
 impl Settings {
     fn generate(rng: &mut Rng) -> Settings {
         let access = *rng.pick(&[Access::Open, Access::Bitnami, Access::Tls]);
-        let programs = ["etcd-3.5.35", "etcd-last-release", "etcd", "etcd-3.5.16"];
+        let programs = ["etcd-3.5.37", "etcd-last-release", "etcd", "etcd-3.5.16"];
         // With auth, the check blocks the last one.
         let programs = &programs[..if access == Access::Open { 4 } else { 3 }];
         let compaction = json!({"mode": "Periodic", "retention": "1h"});

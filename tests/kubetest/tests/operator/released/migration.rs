@@ -86,7 +86,7 @@ fn record(cluster: &Cluster, release: Release) {
 fn start_source(cluster: &Cluster, release: Release) -> Source {
     // The fixtures have these addresses, which differ so that their tests can run at the same time.
     let address = if release == Release::THIRD { "127.63.1.1" } else { "127.63.2.1" };
-    Source::start_at(cluster, "etcd-3.5.35", 1, Access::Open, Some(address))
+    Source::start_at(cluster, "etcd-3.5.37", 1, Access::Open, Some(address))
 }
 
 fn content(source: &Source) -> Value {

@@ -54,7 +54,7 @@ pub(in crate::migration) fn replay_a_write_from_before_an_upgrade() {
     let restart = |mixed: &mut Mixed, snapshot_count: &str| {
         let member = &mut mixed.cluster.members[0];
         member.terminate();
-        member.program = Some(testkit::tool("etcd-3.5.35").expect("it is built with 3.5.16"));
+        member.program = Some(testkit::tool("etcd-3.5.37").expect("it is built with 3.5.16"));
         member.set_flag("snapshot-count", snapshot_count);
         member.start();
     };

@@ -10,7 +10,7 @@ use testkit::{Kind, Member, Signal, eventually, tool};
 
 use crate::migration::mirror::{EQUAL, follow, switch};
 use crate::migration::page::Step;
-use crate::migration::world::{Access, ETCD_3_5, ETCD_3_6, ETCD_3_7, PATIENCE, Source, World};
+use crate::migration::world::{Access, ETCD_3_5, ETCD_3_5_35, ETCD_3_6, ETCD_3_7, PATIENCE, Source, World};
 
 const OLD: usize = 0;
 const NEW: usize = 1;
@@ -139,7 +139,7 @@ fn move_watcher_and_locks(source: Source) {
 
 #[test]
 fn the_source_of_a_mirror_keeps_checking_permissions() {
-    for (source, is_affected) in [(ETCD_3_5, true), (ETCD_3_6, false)] {
+    for (source, is_affected) in [(ETCD_3_5_35, true), (ETCD_3_5, false), (ETCD_3_6, false)] {
         let Some(mut world) = world(source, Access::Password) else {
             return;
         };
