@@ -94,6 +94,11 @@ impl Security {
         self.settings.certificate.is_some()
     }
 
+    /// Whether a server needs a trusted certificate for its name.
+    pub fn verifies_servers(&self) -> bool {
+        !self.settings.skip_server_verification
+    }
+
     /// The file of `--cacert`.
     pub fn trusted_ca_file(&self) -> Option<&Path> {
         self.settings.trusted_ca_file.as_deref()

@@ -57,10 +57,12 @@ impl Access {
     }
 
     async fn open(&self, endpoint: &str) -> Result<Link, Error> {
+        // The user has named the endpoint, or a comparison has started its member.
+        let target = self.target.at(endpoint);
         if self.as_go_client {
-            self.target.open_as_go_client(endpoint).await
+            target.open_as_go_client(endpoint).await
         } else {
-            self.target.open(endpoint).await
+            target.open(endpoint).await
         }
     }
 }

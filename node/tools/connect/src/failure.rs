@@ -8,8 +8,7 @@ use client::Error;
 pub(crate) const TLS_EXPECTED: &str = "the endpoint expects TLS, but was called without it";
 pub(crate) const TLS_NOT_SERVED: &str = "the endpoint serves no TLS, but was called with it";
 pub(crate) const PASSWORD_UNREADABLE: &str = "cannot read the password from";
-pub(crate) const PASSWORD_WITHHELD: &str =
-    "all given endpoints have TLS, so the password is not sent without it";
+pub(crate) const TOKEN_WITHHELD: &str = "it requires a user, and was called without one";
 
 /// How the text of an alert from the other side of a TLS connection begins.
 pub(crate) const TLS_ALERT: &str = "remote error: tls";
@@ -27,7 +26,7 @@ const STATUS_TEXTS: [(&str, Cause); 7] = [
 
 /// Parts of the errors of a connection. The first match counts.
 const BROKEN_TEXTS: [(&str, Cause); 14] = [
-    (PASSWORD_WITHHELD, Cause::TokenWithheld),
+    (TOKEN_WITHHELD, Cause::TokenWithheld),
     (PASSWORD_UNREADABLE, Cause::PasswordUnreadable),
     (TLS_EXPECTED, Cause::TlsExpected),
     (TLS_NOT_SERVED, Cause::TlsNotServed),
@@ -55,7 +54,7 @@ pub enum Cause {
     PasswordUnreadable,
     /// The token has expired, or is older than a change of users or roles.
     TokenRejected,
-    /// The token is from a connection with TLS, and the endpoint has none.
+    /// The endpoint is only advertised, and may belong to another cluster or lacks the TLS of the login.
     TokenWithheld,
     PermissionDenied,
     TlsExpected,
@@ -123,7 +122,9 @@ impl Cause {
             Cause::LoginRejected => "the user or the password is wrong",
             Cause::LoginFailed => "auth is enabled, and the login has failed",
             Cause::TokenRejected => "the token is invalid or has expired",
-            Cause::TokenWithheld => "the token from a connection with TLS is not sent without TLS",
+            Cause::TokenWithheld => {
+                "the token is not sent to an advertised URL that may be another cluster, or that lacks the TLS of the given endpoints"
+            }
             Cause::PermissionDenied => "the user lacks the permission",
             _ => return None,
         })

@@ -6,7 +6,9 @@
 //!   client::Error ─▶ Failure: what was seen, its Cause, and what to do
 //! ```
 //!
-//! All links of a target share one token. No type of this crate prints a password or a token.
+//! All links of a target share one token. Only the given endpoints receive the password, and another
+//! endpoint receives the token only after a proof that it belongs to their cluster (`trust`).
+//! No type of this crate prints a password or a token.
 //! The crate `client` has the protocols: gRPC, and `GET` over HTTP/1.
 #![forbid(unsafe_code)]
 
@@ -19,6 +21,7 @@ mod resolve;
 mod session;
 mod srv;
 mod target;
+mod trust;
 mod variables;
 
 pub use failure::{Cause, Failure, summarize};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use client::{Connection, Error};
 use parking_lot::Mutex;
 
-use crate::failure::{Cause, Failure, PASSWORD_UNREADABLE, PASSWORD_WITHHELD};
+use crate::failure::{Cause, Failure, PASSWORD_UNREADABLE};
 
 /// What identifies the user, next to a client certificate.
 pub(crate) enum Credentials {
@@ -31,8 +31,6 @@ pub(crate) enum Password {
 /// The credentials, and the result of the last login.
 pub(crate) struct Login {
     pub(crate) credentials: Credentials,
-    /// The endpoints that the user has named.
-    given: Vec<String>,
     state: Mutex<State>,
 }
 
@@ -44,8 +42,6 @@ enum State {
     Issued {
         token: String,
         at: Instant,
-        /// Such a token is not sent without TLS, except to a given endpoint.
-        is_from_tls: bool,
     },
     Failed(Failure),
 }
@@ -56,29 +52,25 @@ pub fn has_tls(endpoint: &str) -> bool {
 }
 
 impl Login {
-    pub(crate) fn new(credentials: Credentials, given: &[String]) -> Login {
+    pub(crate) fn new(credentials: Credentials) -> Login {
         let state = match &credentials {
             Credentials::None => State::NotNeeded,
             Credentials::Users(_) => State::Due,
-            Credentials::Token(token) => State::Issued {
-                token: token.clone(),
-                at: Instant::now(),
-                is_from_tls: given.iter().all(|endpoint| has_tls(endpoint)),
-            },
+            Credentials::Token(token) => State::Issued { token: token.clone(), at: Instant::now() },
         };
-        Login { credentials, given: given.to_vec(), state: Mutex::new(state) }
+        Login { credentials, state: Mutex::new(state) }
     }
 
-    /// Logs in, and returns the token; `None` without a user, and if auth is not enabled.
+    /// Logs in at a given endpoint, and returns the token; `None` without a user, and if auth is not
+    /// enabled.
     pub(crate) async fn log_in(
         &self,
         connection: &Connection,
         endpoint: &str,
     ) -> Result<Option<String>, Error> {
         let Credentials::Users(users) = &self.credentials else {
-            return Ok(self.token(endpoint));
+            return Ok(self.token());
         };
-        self.check_channel(endpoint)?;
         let mut result = Ok(None);
         for user in users {
             result = user.log_in(connection.clone()).await;
@@ -89,23 +81,11 @@ impl Login {
         match &result {
             Ok(None) => *self.state.lock() = State::NotNeeded,
             Ok(Some(token)) => {
-                *self.state.lock() = State::Issued {
-                    token: token.clone(),
-                    at: Instant::now(),
-                    is_from_tls: has_tls(endpoint),
-                };
+                *self.state.lock() = State::Issued { token: token.clone(), at: Instant::now() };
             }
             Err(error) => self.fail(Failure::new(endpoint, error)),
         }
         result
-    }
-
-    /// Fails if the password may not be sent to an endpoint.
-    fn check_channel(&self, endpoint: &str) -> Result<(), Error> {
-        if !has_tls(endpoint) && self.given.iter().all(|given| has_tls(given)) {
-            return Err(Error::Broken(PASSWORD_WITHHELD.to_owned()));
-        }
-        Ok(())
     }
 
     /// Records a failed login. A token stays: it may still be valid, and a login needs a quorum.
@@ -128,13 +108,9 @@ impl Login {
         }
     }
 
-    /// The token that may be sent to an endpoint.
-    pub(crate) fn token(&self, endpoint: &str) -> Option<String> {
-        let is_trusted = has_tls(endpoint) || self.given.iter().any(|given| given == endpoint);
+    pub(crate) fn token(&self) -> Option<String> {
         match &*self.state.lock() {
-            State::Issued { token, is_from_tls, .. } if !is_from_tls || is_trusted => {
-                Some(token.clone())
-            }
+            State::Issued { token, .. } => Some(token.clone()),
             _ => None,
         }
     }
@@ -194,28 +170,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_for_tls_is_not_sent_without_tls() {
-        let login = |given: &str| Login::new(Credentials::Token("t".into()), &[given.into()]);
-        assert!(login("https://a:1").token("https://b:1").is_some());
-        assert!(login("https://a:1").token("b:1").is_none());
-        assert!(login("a:1").token("b:1").is_some());
-    }
-
-    #[test]
     fn a_given_token_is_never_replaced() {
-        let login = Login::new(Credentials::Token("t".into()), &["a:1".into()]);
+        let login = Login::new(Credentials::Token("t".into()));
         assert!(!login.expire(Cause::TokenRejected));
-        assert_eq!(login.token("a:1").as_deref(), Some("t"));
-    }
-
-    #[test]
-    fn a_password_is_sent_without_tls_only_if_a_given_endpoint_has_none() {
-        let check = |given: &str, endpoint| {
-            let login = Login::new(Credentials::None, &["https://a:1".into(), given.into()]);
-            login.check_channel(endpoint).map_err(|error| Cause::of(&error))
-        };
-        assert_eq!(check("https://b:1", "c:1"), Err(Cause::TokenWithheld));
-        assert_eq!(check("https://b:1", "https://c:1"), Ok(()));
-        assert_eq!(check("b:1", "b:1"), Ok(()));
+        assert_eq!(login.token().as_deref(), Some("t"));
     }
 }

@@ -3,6 +3,7 @@
 //! They are etcdctl's, except that a flag has precedence over a variable. etcdctl rejects a flag
 //! together with its own variable, which released commands accept.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -59,7 +60,8 @@ impl Flags {
         }
         let endpoints: Vec<String> = texts.iter().map(|text| security.endpoint(text)).collect();
         Ok(Target {
-            login: Login::new(self.credentials(variables)?, &endpoints).into(),
+            login: Login::new(self.credentials(variables)?).into(),
+            trust: Arc::default(),
             endpoints,
             security,
             dial_timeout: dial_timeout.unwrap_or(defaults.dial_timeout),

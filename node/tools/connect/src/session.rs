@@ -65,7 +65,9 @@ impl Session {
     /// No endpoint returns it.
     pub async fn discover(&self) -> Result<()> {
         let request = pb::MemberListRequest::default();
-        let (_, list): (_, pb::MemberListResponse) = self.call_any(MEMBER_LIST, &request).await?;
+        let (source, list): (_, pb::MemberListResponse) =
+            self.call_any(MEMBER_LIST, &request).await?;
+        self.target.add_members(&source, &list.members);
         self.state.lock().listed = self.listed(&list);
         let known = self.endpoints();
         let mut state = self.state.lock();
@@ -74,7 +76,7 @@ impl Session {
         Ok(())
     }
 
-    /// Logs in at any member if a login is due, for a command that continues without it.
+    /// Logs in at any given endpoint if a login is due, for a command that continues without it.
     /// [`Target::login_failure`] has the error. A failed login is not repeated here.
     pub async fn try_to_log_in(&self, limit: Duration) {
         let login = &self.target.login;
@@ -82,13 +84,14 @@ impl Session {
             return;
         }
         // Members that hang must leave half of the time to the last one.
-        let head_start = limit / 2 / self.endpoints().len().max(1) as u32;
+        let given = self.target.endpoints.clone();
+        let head_start = limit / 2 / given.len().max(1) as u32;
         let log_in = |endpoint: String| async move {
             // An earlier connection may have ended, as when a restart has dropped the token.
             self.state.lock().links.remove(&endpoint);
             self.connect(&endpoint).await
         };
-        let first = async { Ok(self.first(Some(head_start), log_in).await) };
+        let first = async { Ok(self.first(given, Some(head_start), log_in).await) };
         if let Err(late) = within(limit, first).await {
             login.fail(Failure::new("", &late));
         }
@@ -105,7 +108,7 @@ impl Session {
     ) -> Result<(String, R)> {
         let head_start = (path == MEMBER_LIST).then_some(NEXT_MEMBER_AFTER);
         let call = |endpoint: String| async move { self.call(&endpoint, path, request).await };
-        let first = self.first(head_start, call).await;
+        let first = self.first(self.endpoints(), head_start, call).await;
         first.map_err(|failures| anyhow!(summarize(&failures).join("; ")))
     }
 
@@ -122,8 +125,8 @@ impl Session {
         self.on_link(endpoint, |link| async move { link.unary(path, request).await }).await
     }
 
-    /// As [`Session::call`], for an endpoint that may be a learner or belong to another cluster: it
-    /// receives at most the token, which is renewed at [`Session::endpoints`].
+    /// As [`Session::call`], for an endpoint that may be a learner, which serves no login: the token
+    /// is renewed at any given endpoint.
     ///
     /// # Errors
     /// The call fails or takes too long.
@@ -177,10 +180,10 @@ impl Session {
     /// even if there is no result yet.
     async fn first<T, F: Future<Output = Result<T, Error>>>(
         &self,
+        mut endpoints: Vec<String>,
         head_start: Option<Duration>,
         call: impl Fn(String) -> F,
     ) -> Result<(String, T), Vec<Failure>> {
-        let mut endpoints = self.endpoints();
         let preferred = self.state.lock().preferred.clone();
         endpoints.sort_by_key(|endpoint| Some(endpoint) != preferred.as_ref());
         let mut untried = endpoints.into_iter();
@@ -220,8 +223,10 @@ impl Session {
         }
         let link = self.target.open(endpoint).await?;
         within(self.target.command_timeout, self.check_cluster(&link)).await?;
-        let mut state = self.state.lock();
-        state.links.insert(endpoint.to_owned(), link.clone());
+        // The next call repeats a proof that has failed, since a member that starts has no metrics yet.
+        if link.is_trusted || !self.target.login.is_needed() {
+            self.state.lock().links.insert(endpoint.to_owned(), link.clone());
+        }
         Ok(link)
     }
 
@@ -245,6 +250,10 @@ impl Session {
     /// An endpoint of each member. If the user has asked for TLS, no credential is sent without it.
     fn listed(&self, list: &pb::MemberListResponse) -> Vec<String> {
         let target = &self.target;
+        // The only member has answered at a given endpoint, and its URL may get no token.
+        if list.members.len() == 1 && target.login.token().is_some() {
+            return Vec::new();
+        }
         let needs_tls = target.endpoints.iter().any(|given| has_tls(given));
         let endpoint = |member: &pb::Member| {
             let urls = member.client_urls.iter();

@@ -3,16 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::etcdserverpb as pb;
 use client::{Connection, Error, Security};
+use parking_lot::Mutex;
 
 use crate::failure::{Cause, Failure, TLS_ALERT, TLS_EXPECTED, TLS_NOT_SERVED};
 use crate::link::Link;
 use crate::login::{Credentials, Login, has_tls};
+use crate::trust::{Evidence, Trust};
 
 /// The endpoints, the TLS settings, the login and the timeouts. Clones share the login.
 #[derive(Debug, Clone)]
 pub struct Target {
-    /// At least one, in the form of [`Security::endpoint`].
+    /// At least one, in the form of [`Security::endpoint`]. Only they receive the password.
     pub endpoints: Vec<String>,
     pub security: Security,
     pub dial_timeout: Duration,
@@ -21,9 +24,17 @@ pub struct Target {
     pub keepalive_time: Option<Duration>,
     pub keepalive_timeout: Option<Duration>,
     pub(crate) login: Arc<Login>,
+    pub(crate) trust: Arc<Mutex<Trust>>,
 }
 
 impl Target {
+    /// The same settings and login for an endpoint that is as good as a given one, such as a port that
+    /// the command has forwarded itself.
+    #[must_use]
+    pub fn at(&self, endpoint: &str) -> Target {
+        Target { endpoints: vec![endpoint.to_owned()], ..self.clone() }
+    }
+
     /// Connects to an endpoint of [`Security::endpoint`] within the dial timeout, without a login.
     ///
     /// # Errors
@@ -74,7 +85,20 @@ impl Target {
 
     /// Whether there is a token that this endpoint may receive.
     pub fn sends_token_to(&self, endpoint: &str) -> bool {
-        self.login.token(endpoint).is_some()
+        self.token_age().is_some() && self.trusts(endpoint)
+    }
+
+    /// Records the member list that an endpoint has returned. From then on, the endpoints at which these
+    /// members are found receive the token.
+    pub fn add_members(&self, source: &str, members: &[pb::Member]) {
+        if self.trusts(source) {
+            self.trust.lock().add_members(source, members);
+        }
+    }
+
+    /// As [`Target::add_members`], for a member that runs on this machine.
+    pub fn add_local_member(&self, id: u64) {
+        self.trust.lock().add_local_member(id);
     }
 
     /// The time since the token was issued or given; `None` without a token.
@@ -92,13 +116,43 @@ impl Target {
         self.login.expire(cause)
     }
 
+    pub(crate) fn is_given(&self, endpoint: &str) -> bool {
+        self.endpoints.iter().any(|given| given == endpoint)
+    }
+
+    fn trusts(&self, endpoint: &str) -> bool {
+        self.is_given(endpoint) || self.trust.lock().was_proved(endpoint)
+    }
+
+    /// Whether a new connection to the endpoint may carry the token. The request for the proof has none.
+    async fn prove(&self, endpoint: &str) -> Result<bool, Error> {
+        if self.is_given(endpoint) || self.trust.lock().has_recent_proof(endpoint) {
+            return Ok(true);
+        }
+        let lacks_tls = !has_tls(endpoint) && self.endpoints.iter().any(|given| has_tls(given));
+        if lacks_tls || !self.login.is_needed() {
+            return Ok(false);
+        }
+        let metrics = async { Ok(client::metrics(endpoint, &self.security).await.ok()) };
+        let page = within(self.command_timeout, metrics).await?;
+        let evidence = match page.and_then(|page| Evidence::of_metrics(&page.body)) {
+            Some(member) => member,
+            // With `--listen-client-http-urls`, the port for gRPC has no pages.
+            None if has_tls(endpoint) && self.security.verifies_servers() => Evidence::Certificate,
+            None => Evidence::None,
+        };
+        Ok(self.trust.lock().judge(endpoint, evidence))
+    }
+
     async fn link(&self, endpoint: &str, opened: Result<Connection, Error>) -> Result<Link, Error> {
         let error = match opened {
             Ok(connection) => {
+                let is_trusted = self.prove(endpoint).await?;
                 return Ok(Link {
                     endpoint: endpoint.to_owned(),
                     connection,
-                    login: Arc::clone(&self.login),
+                    target: Arc::new(self.clone()),
+                    is_trusted,
                 });
             }
             Err(error) if Cause::of(&error) == Cause::Other => error,
@@ -149,4 +203,25 @@ pub async fn within<T>(
 ) -> Result<T, Error> {
     let late = |_| Error::Broken(format!("no answer within {limit:?}"));
     tokio::time::timeout(limit, call).await.map_err(late)?
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+    use crate::{Defaults, Flags, Variables};
+
+    #[test]
+    fn after_an_endpoint_with_tls_only_a_given_one_gets_the_token_without_it() {
+        let flags = Flags {
+            endpoints: vec!["https://a:1".to_owned(), "http://b:1".to_owned()],
+            auth_jwt_token: Some("t".to_owned()),
+            ..Flags::default()
+        };
+        let target = flags.resolve(&Variables::default(), Defaults::with_timeout(Duration::MAX));
+        let target = target.unwrap();
+        assert_eq!(target.prove("b:1").now_or_never(), Some(Ok(true)));
+        assert_eq!(target.prove("c:1").now_or_never(), Some(Ok(false)));
+    }
 }

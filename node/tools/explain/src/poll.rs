@@ -236,6 +236,7 @@ async fn calls(endpoint: &str, target: &Target) -> Result<Answer, Error> {
         // Learners and joining members return only their status.
         list => list.unwrap_or_default(),
     };
+    target.add_members(endpoint, &list.members);
     let errors = crate::storage::own_errors(&status);
     let header = status.header.unwrap_or_default();
     Ok(Answer {

@@ -48,10 +48,17 @@ impl Cluster {
     ) -> Result<Cluster> {
         let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let variables = ["ETCDCTL_ENDPOINTS", "ETCDCTL_DISCOVERY_SRV"];
-        if !flags.names_endpoints() && !variables.into_iter().any(is_set) {
+        let is_advertised = !flags.names_endpoints() && !variables.into_iter().any(is_set);
+        if is_advertised {
             flags.endpoints = client_urls(&settings.member, peers).await?;
         }
         let mut target = flags.resolve(&Variables::of_process(), DEFAULTS)?;
+        if is_advertised && target.has_credentials() {
+            bail!(
+                "a password or a token is sent only to endpoints that you name; if these advertised URLs lead to the other voters from this machine, add --endpoints={}",
+                flags.endpoints.join(",")
+            );
+        }
         if let Some(security) = working_security(&target, &settings.certificates).await {
             target.security = security;
         }
@@ -82,6 +89,9 @@ impl Cluster {
         let members: Vec<Member> = list.members.into_iter().map(member).collect();
         let mut observed = Observed { id, members, answers: Vec::new(), failures: Vec::new() };
         let own = observed.with_urls(own_urls);
+        if let Some(own) = own {
+            self.session.target.add_local_member(own.id.0);
+        }
         let is_own = |member: &Member| own.is_some_and(|own| own.id == member.id);
         let others = observed.members.iter().filter(|member| !member.is_learner && !is_own(member));
         let own_endpoints = self.endpoints_of(own);
@@ -146,8 +156,12 @@ impl Cluster {
         let request = pb::MemberListRequest { linearizable: true };
         let mut failures = Vec::new();
         for endpoint in &self.session.target.endpoints {
-            let failure = match self.session.call(endpoint, MEMBER_LIST, &request).await {
-                Ok(list) => return Ok(list),
+            let list = self.session.call::<pb::MemberListResponse>(endpoint, MEMBER_LIST, &request);
+            let failure = match list.await {
+                Ok(list) => {
+                    self.session.target.add_members(endpoint, &list.members);
+                    return Ok(list);
+                }
                 Err(error) => self.session.target.failure(endpoint, &error),
             };
             if failure.cause.is_final() {

@@ -46,7 +46,8 @@ pub(crate) fn command(flags: &Promote) -> Result<()> {
         first_response(&pods, |pod| {
             // The member may not respond although the port is forwarded.
             let forward = kubectl.forward(pod, manifests::CLIENT_PORT).map_err(Failure::TryNext)?;
-            send(&target.security.endpoint(&forward.endpoint), &target)
+            let endpoint = target.security.endpoint(&forward.endpoint);
+            send(&endpoint, &target.at(&endpoint))
         })
     } else {
         let direct = flags.endpoints.connect_flags();

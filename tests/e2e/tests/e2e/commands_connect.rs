@@ -1,7 +1,10 @@
 //! How the commands reach a cluster: etcdctl's flags and variables, logins, and their errors.
 
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -136,6 +139,75 @@ fn every_command_names_the_reason_of_a_denial() {
             assert!(text.contains(expected), "{line}: {text}");
         }
         run(&quorate(), &format!("{words} --help USER=root:SECRET PASSWORD=SECRET"));
+    }
+}
+
+/// A proxy that records what its clients send. Returns its URL and the record.
+fn recording_proxy(member: String) -> (String, Arc<Mutex<Vec<u8>>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("bound"));
+    let received = Arc::<Mutex<Vec<u8>>>::default();
+    let record = received.clone();
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let Ok(mut server) = TcpStream::connect(&member) else { return };
+            let mut responses = server.try_clone().expect("a descriptor");
+            let mut back = client.try_clone().expect("a descriptor");
+            std::thread::spawn(move || {
+                let _ = std::io::copy(&mut responses, &mut back);
+                back.shutdown(Shutdown::Both)
+            });
+            let record = record.clone();
+            std::thread::spawn(move || {
+                let mut buffer = [0; 1 << 16];
+                while let Ok(length @ 1..) = client.read(&mut buffer) {
+                    record.lock().expect("no panic").extend(&buffer[..length]);
+                    let _ = server.write_all(&buffer[..length]);
+                }
+                server.shutdown(Shutdown::Both)
+            });
+        }
+    });
+    (url, received)
+}
+
+#[test]
+fn an_advertised_url_gets_no_password_and_the_token_only_in_the_same_cluster() {
+    /// The name of the header `token`, in the Huffman code of HPACK.
+    const TOKEN: &[u8] = b"\x84\x49\xfa\x96\xaf";
+    let spec = Spec::of(Kind::Quorate, 2).flag("--bcrypt-cost=4");
+    let (Some(mut cluster), Some(other)) =
+        (Cluster::prepare(&spec), with_passwords(Kind::Quorate, 1))
+    else {
+        return report_skipped_test("commands_connect", MISSING);
+    };
+    let given = cluster.members[0].client_url.clone();
+    let (own_url, to_own) = recording_proxy(cluster.members[1].endpoint());
+    let (foreign_url, to_foreign) = recording_proxy(other.members[0].endpoint());
+    cluster.members[1].set_flag("advertise-client-urls", &own_url);
+    start_with_passwords(&mut cluster);
+    let take = |record: &Mutex<Vec<u8>>| {
+        let bytes = std::mem::take(&mut *record.lock().expect("no panic"));
+        let has = |part: &[u8]| bytes.windows(part.len()).any(|window| window == part);
+        (has(b"SECRET"), has(TOKEN))
+    };
+    let login = format!("{PATIENT} ENDPOINTS={given} USER=root:SECRET");
+    let commands = ["explain", "top --once", "migrate check", "migrate verify"];
+    for words in commands {
+        let (_, text) = run(&quorate(), &format!("{words} {login}"));
+        assert_eq!(take(&to_own), (false, true), "{words}: {text}");
+    }
+
+    let member = &mut cluster.members[1];
+    member.terminate();
+    member.set_flag("advertise-client-urls", &foreign_url);
+    member.start();
+    for words in commands {
+        eventually("the withheld token", DEADLINE, || {
+            let (_, text) = run(&quorate(), &format!("{words} {login}"));
+            assert_eq!(take(&to_foreign), (false, false), "{words}: {text}");
+            text.contains("the token is not sent").then_some(()).ok_or(text)
+        });
     }
 }
 

@@ -182,13 +182,16 @@ fn root_replaces_the_lost_directory_of_another_user_next_to_etcd_with_tls_and_au
     assert_does_not_start(member, "has already been bootstrapped");
     assert_refuses(&mut repair(member, &[]), &dir, "does not exist; correct --data-dir");
     assert_refuses(&mut repair(member, &["--force"]), &dir, "with the role root");
+    assert_refuses(&mut repair(member, &["--force", "--user=root:secret"]), &dir, "--endpoints=");
+    // The other voter is found through the member list.
+    let endpoints = format!("--endpoints={}", other.client_url);
     assert_refuses(
-        &mut repair(member, &["--force", "--user=root:wrong"]),
+        &mut repair(member, &["--force", &endpoints, "--user=root:wrong"]),
         &dir,
         "password is wrong",
     );
 
-    succeeds(repair(member, &["--force"]).env("ETCDCTL_USER", "root:secret"));
+    succeeds(repair(member, &["--force", &endpoints]).env("ETCDCTL_USER", "root:secret"));
     let new = listed(&etcdctl, &member.peer_url).expect("it is a member");
     assert!(new["ID"] != old["ID"] && new["isLearner"] != true, "{new}");
     for name in files(&dir).keys() {

@@ -1,7 +1,4 @@
 //! Finds an endpoint for each member, and sends the requests of the comparison.
-//!
-//! An advertised URL can lack TLS or lead to another cluster, so only given endpoints receive the
-//! password.
 
 use std::time::Duration;
 
@@ -52,11 +49,12 @@ impl Cluster {
         let session = Session::new(target);
         // The list of a member that lags could lack a new member.
         let request = pb::MemberListRequest { linearizable: true };
-        let (_, list): (_, pb::MemberListResponse) =
+        let (source, list): (_, pb::MemberListResponse) =
             session.call_any("/etcdserverpb.Cluster/MemberList", &request).await?;
         if !(1..=MEMBERS_MAX).contains(&list.members.len()) {
             bail!("the list has {} members, expected 1 to {MEMBERS_MAX}", list.members.len());
         }
+        session.target.add_members(&source, &list.members);
         let id = list.header.unwrap_or_default().cluster_id;
         let given = probe(&session, session.target.endpoints.clone());
         // A URL of several members is a load balancer.

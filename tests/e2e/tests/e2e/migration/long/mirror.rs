@@ -10,7 +10,9 @@ use testkit::{Kind, Member, Signal, eventually, tool};
 
 use crate::migration::mirror::{EQUAL, follow, switch};
 use crate::migration::page::Step;
-use crate::migration::world::{Access, ETCD_3_5, ETCD_3_5_35, ETCD_3_6, ETCD_3_7, PATIENCE, Source, World};
+use crate::migration::world::{
+    Access, ETCD_3_5, ETCD_3_5_35, ETCD_3_6, ETCD_3_7, PATIENCE, Source, World,
+};
 
 const OLD: usize = 0;
 const NEW: usize = 1;
