@@ -6,6 +6,7 @@
 
 mod members;
 mod report;
+mod stall;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -30,6 +31,7 @@ const DEFAULTS: Defaults = Defaults {
 ///
 /// The command changes nothing, and waits for members that lag.
 /// It hashes one member after the other; an etcd member applies no write meanwhile.
+/// It skips an etcd member whose hash would take so long that a lease could expire.
 /// With auth, the user needs the role root.
 ///
 /// Exit codes: 0 the members are equal, 1 that is unknown, 2 invalid flags, 3 they differ.
@@ -42,6 +44,9 @@ pub(crate) struct Flags {
     /// and for a hash and for members that lag [default: 60000]
     #[arg(long, value_name = "MS", default_value = "", hide_default_value = true, value_parser = connect::milliseconds)]
     timeout: connect::Milliseconds,
+    /// Hash an etcd member also if that takes so long that leases can expire
+    #[arg(long)]
+    allow_lease_expiry: bool,
     /// Print the report as JSON; docs/migrate/verify.md describes it
     #[arg(long)]
     json: bool,
@@ -54,7 +59,7 @@ pub(crate) fn run(mut flags: Flags) -> Result<ExitCode> {
         .enable_all()
         .build()
         .context("cannot create the tokio runtime")?;
-    let report = runtime.block_on(compare(target));
+    let report = runtime.block_on(compare(target, flags.allow_lease_expiry));
     // Does not wait for a pending name resolution, which cannot be cancelled.
     runtime.shutdown_background();
     output::print(&if flags.json { report.json() } else { report.text() })?;
@@ -65,8 +70,8 @@ pub(crate) fn run(mut flags: Flags) -> Result<ExitCode> {
     }))
 }
 
-async fn compare(target: Target) -> Report {
-    let mut cluster = match Cluster::find(target).await {
+async fn compare(target: Target, allows_expiry: bool) -> Report {
+    let mut cluster = match Cluster::find(target, allows_expiry).await {
         Ok(cluster) => cluster,
         Err(error) => return Report::without_members(format!("{error:#}")),
     };

@@ -1,15 +1,19 @@
 //! Finds an endpoint for each member, and sends the requests of the comparison.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use api::etcdserverpb as pb;
 use client::{Error, Page};
 use connect::{Session, Target, has_tls, within};
+use explain::Program;
 use migration::MemberId;
 use migration::agreement::{Auth, Count, Hash, Members, Position, Refusal};
 use prost::Message;
 use serde_json::Value;
+
+use super::stall::{self, LEASES_AT_RISK};
 
 /// Members of a list, which is data from the network, and URLs of each that are tried.
 const MEMBERS_MAX: usize = 64;
@@ -37,6 +41,10 @@ pub(super) struct Cluster {
     session: Session,
     /// How long members that lag may still be waited for.
     patience: Duration,
+    /// How long the last read ahead of each member has taken.
+    read_times: BTreeMap<MemberId, Duration>,
+    /// `--allow-lease-expiry`
+    allows_expiry: bool,
 }
 
 /// An endpoint, and the header of its status.
@@ -45,7 +53,7 @@ type Probed = (String, Result<pb::ResponseHeader, String>);
 impl Cluster {
     /// # Errors
     /// There is no member list, or a given endpoint belongs to another cluster.
-    pub(super) async fn find(target: Target) -> Result<Cluster> {
+    pub(super) async fn find(target: Target, allows_expiry: bool) -> Result<Cluster> {
         let session = Session::new(target);
         // The list of a member that lags could lack a new member.
         let request = pb::MemberListRequest { linearizable: true };
@@ -89,7 +97,8 @@ impl Cluster {
                 endpoint: choose(id, member_id, &own.await, &given),
             });
         }
-        Ok(Cluster { id, members, patience: session.target.command_timeout, session })
+        let patience = session.target.command_timeout;
+        Ok(Cluster { id, members, session, patience, read_times: BTreeMap::new(), allows_expiry })
     }
 
     fn member(&self, id: MemberId) -> &Member {
@@ -106,6 +115,42 @@ impl Cluster {
         let endpoint = self.member(id).endpoint.clone()?;
         let response = self.session.call_with_token(&endpoint, path, request).await;
         response.map_err(|error| self.session.target.failure(&endpoint, &error).to_string())
+    }
+
+    fn read_time(&self, id: MemberId) -> Duration {
+        self.read_times.get(&id).copied().unwrap_or_default()
+    }
+
+    /// Fails if a hash of this member could let a lease expire.
+    async fn check_stall(&mut self, id: MemberId) -> Result<(), String> {
+        if self.allows_expiry || stall::is_harmless(self.read_time(id), stall::TTL_MIN) {
+            return Ok(());
+        }
+        let endpoint = self.member(id).endpoint.clone()?;
+        if !self.stalls_renewals(id, &endpoint).await {
+            return Ok(());
+        }
+        // The first read has included the time of the disk.
+        self.read_ahead(id).await;
+        let time = self.read_time(id);
+        let leases = match stall::ttl_at_risk(&self.session, &endpoint, time).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(ttl)) => format!("a lease has a TTL of {ttl:?}"),
+            Err(error) => format!("the leases are unknown ({error})"),
+        };
+        Err(format!("reading its database takes {time:.1?}, {leases}, and {LEASES_AT_RISK}"))
+    }
+
+    /// What cannot be found out counts as the worse case.
+    async fn stalls_renewals(&mut self, id: MemberId, endpoint: &str) -> bool {
+        let target = &self.session.target;
+        let Ok(answer) = explain::poll(endpoint, target, target.command_timeout).await else {
+            return true;
+        };
+        if answer.is_learner || answer.program == Program::Quorate || answer.health.is_some() {
+            return false;
+        }
+        answer.leader == id.0 || self.auth(id).await.ok().is_none_or(|auth| auth.is_enabled)
     }
 
     /// A learner of etcd returns its hash only at its peer port.
@@ -151,10 +196,13 @@ impl Members for Cluster {
 
     async fn read_ahead(&mut self, member: MemberId) {
         let path = "/etcdserverpb.Maintenance/Hash";
+        let began = Instant::now();
         let _: Result<pb::HashResponse, _> = self.call(member, path, &pb::HashRequest {}).await;
+        self.read_times.insert(member, began.elapsed());
     }
 
     async fn hash(&mut self, member: MemberId, revision: i64) -> Result<Hash, Refusal> {
+        self.check_stall(member).await.map_err(Refusal::Other)?;
         let request = pb::HashKvRequest { revision };
         let path = "/etcdserverpb.Maintenance/HashKV";
         let response: pb::HashKvResponse = match self.call(member, path, &request).await {

@@ -4,14 +4,18 @@
 pub(super) mod differences;
 pub(super) mod traffic;
 
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::Command;
+use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use pb::alarm_request::AlarmAction;
 use serde_json::Value;
 use testkit::{
-    Cluster, Etcdctl, Kind, Spec, eventually, quorate, report_skipped_test, required_metric, tool,
+    Cluster, Etcdctl, Kind, Member, Spec, eventually, quorate, report_skipped_test,
+    required_metric, tool,
 };
 
 use super::world::PATIENCE;
@@ -184,6 +188,66 @@ fn learners_of_a_quiet_compacted_cluster_are_equal_and_a_dead_member_is_unknown(
     assert_eq!(report["revision"], 4);
     let members = report["members"].as_array().expect("members");
     assert!(members.iter().all(|member| member["compact_revision"] == 4), "{report:#}");
+}
+
+/// A proxy that delays the requests for hashes, as a database that does not fit into memory does.
+fn slow_hashes(member: String, delay: Duration) -> String {
+    /// `/etcdserverpb.Maintenance/Hash` in the Huffman code of HPACK, without its last bits.
+    const PATH: &[u8] =
+        b"\x60\xa9\x24\x88\x2d\x9d\xcb\x65\x71\xaf\xa0\x66\xa9\x25\xa8\x75\x10\xac\x63\x1a\x27";
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("bound"));
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let Ok(mut server) = TcpStream::connect(&member) else { return };
+            let mut responses = server.try_clone().expect("a descriptor");
+            let mut back = client.try_clone().expect("a descriptor");
+            std::thread::spawn(move || {
+                let _ = std::io::copy(&mut responses, &mut back);
+                back.shutdown(Shutdown::Both)
+            });
+            std::thread::spawn(move || {
+                let mut buffer = [0; 1 << 16];
+                while let Ok(length @ 1..) = client.read(&mut buffer) {
+                    if buffer[..length].windows(PATH.len()).any(|bytes| bytes == PATH) {
+                        std::thread::sleep(delay);
+                    }
+                    let _ = server.write_all(&buffer[..length]);
+                }
+                server.shutdown(Shutdown::Both)
+            });
+        }
+    });
+    url
+}
+
+#[test]
+fn a_leader_of_etcd_is_not_hashed_if_a_lease_could_expire() {
+    let Some(mut mixed) = Mixed::prepare(&["etcd"], false, &[]) else {
+        return report_skipped_test("migration::agreement", "etcd is missing; run `make tools`");
+    };
+    let member = &mut mixed.cluster.members[0];
+    let endpoint = member.endpoint();
+    let proxy = slow_hashes(endpoint.clone(), Duration::from_millis(700));
+    member.set_flag("advertise-client-urls", &proxy);
+    mixed.cluster.start_all();
+    mixed.etcdctl().ok(&["lease", "grant", "600"]);
+    mixed.verify("equal", "with a long lease");
+
+    let hashes = || required_metric(&endpoint, "etcd_mvcc_hash_rev_duration_seconds_count");
+    let before = hashes();
+    let granted = mixed.etcdctl().json(&["lease", "grant", "2"]);
+    let lease = format!("{:x}", granted["ID"].as_i64().expect("an ID"));
+    let mut renewals = Member::local(Kind::Quorate, "renewals", "http", mixed.cluster.dir());
+    renewals.program = tool("etcdctl");
+    renewals.flags =
+        ["--endpoints", &endpoint, "lease", "keep-alive", &lease].map(str::to_owned).into();
+    renewals.spawn();
+    let (code, text) = mixed.migrate(&["verify"]);
+    assert!(code == 1 && text.contains("leases_at_risk") && text.contains("move-leader"), "{text}");
+    assert!(hashes() <= before, "{text}");
+    let (code, text) = mixed.migrate(&["verify", "--allow-lease-expiry"]);
+    assert!(code == 0 && hashes() > before, "{text}");
 }
 
 #[test]
