@@ -187,6 +187,15 @@ impl Case {
             Self::Kubernetes(flags) => (flags.writes(), 0.0),
         };
         let common = self.common();
+        // A shell often has the variables of a production cluster.
+        if !matches!(self, Self::Range(_))
+            && let Some(name) = common.connect.endpoints_variable(variables)
+        {
+            let text = format!(
+                "this case writes to the cluster, so it does not take its endpoints from {name}; name them with --endpoints"
+            );
+            return Err(cli::usage(text).into());
+        }
         let access = Access::of(&common.connect, variables)?;
         Ok(Plan {
             endpoints: access.target.endpoints.clone(),

@@ -73,7 +73,14 @@ impl Flags {
 
     /// Whether a flag names the endpoints, directly or through DNS.
     pub fn names_endpoints(&self) -> bool {
-        !cli::items(&self.endpoints).is_empty() || self.discovery_srv.is_some()
+        let has_domain = self.discovery_srv.as_ref().is_some_and(|domain| !domain.is_empty());
+        !cli::items(&self.endpoints).is_empty() || has_domain
+    }
+
+    /// The variable that selects the endpoints, if no flag does.
+    pub fn endpoints_variable(&self, variables: &Variables) -> Option<&'static str> {
+        let mut names = ["ETCDCTL_DISCOVERY_SRV", "ETCDCTL_ENDPOINTS"].into_iter();
+        names.find(|name| !self.names_endpoints() && variables.path(&None, name).is_some())
     }
 
     fn service(&self, variables: &Variables) -> Result<Option<srv::Service>> {

@@ -46,13 +46,13 @@ impl Cluster {
         settings: &Settings,
         peers: &[String],
     ) -> Result<Cluster> {
-        let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-        let variables = ["ETCDCTL_ENDPOINTS", "ETCDCTL_DISCOVERY_SRV"];
-        let is_advertised = !flags.names_endpoints() && !variables.into_iter().any(is_set);
+        let variables = Variables::of_process();
+        let is_advertised =
+            !flags.names_endpoints() && flags.endpoints_variable(&variables).is_none();
         if is_advertised {
             flags.endpoints = client_urls(&settings.member, peers).await?;
         }
-        let mut target = flags.resolve(&Variables::of_process(), DEFAULTS)?;
+        let mut target = flags.resolve(&variables, DEFAULTS)?;
         if is_advertised && target.has_credentials() {
             bail!(
                 "a password or a token is sent only to endpoints that you name; if these advertised URLs lead to the other voters from this machine, add --endpoints={}",

@@ -96,12 +96,15 @@ fn every_command_logs_in_by_flags_and_by_variables() {
         std::fs::create_dir(&dir).expect("the directory is writable");
         let dir = dir.display();
         let mirror = format!("migrate mirror --switch --no-freeze --data-dir={dir}/mirror");
+        let put = format!("bench put --total=3 --json --endpoints={endpoint}");
+        let gateway = format!("{put} --gateway");
         let save = format!("save --store={dir} --directory=d --name=n");
         for (program, words, expected) in [
             (&quorate(), "explain", "nothing looks wrong"),
             (&quorate(), "top --json", "\"load\""),
-            (&quorate(), "bench put --total=3 --json", "\"errors\": {}"),
-            (&quorate(), "bench put --total=3 --json --gateway", "\"errors\": {}"),
+            (&quorate(), "bench range k --total=3 --json", "\"errors\": {}"),
+            (&quorate(), put.as_str(), "\"errors\": {}"),
+            (&quorate(), gateway.as_str(), "\"errors\": {}"),
             (&quorate(), "migrate check --json", "\"root\": true"),
             (&quorate(), mirror.as_str(), "switched at revision"),
             (&backup, save.as_str(), "sha256"),
@@ -125,7 +128,18 @@ fn every_command_names_the_reason_of_a_denial() {
     let endpoint = cluster.members[0].endpoint();
     let mirror = format!("migrate mirror --data-dir={}/mirror", cluster.dir().display());
     let closed = format!("--endpoints=127.0.0.1:{}", ports::free());
-    for words in ["top", "bench lock --total=1", &mirror] {
+    let lock = format!("bench lock --total=1 --endpoints={endpoint}");
+    for case in ["put", "txn-mixed", "watch-latency", "lease-keepalive", "lock", "kubernetes"] {
+        for flag in ["", "--endpoints=", "--discovery-srv="] {
+            let (succeeds, text) =
+                run(&quorate(), &format!("bench {case} {flag} ENDPOINTS={endpoint}"));
+            assert!(
+                !succeeds && text.contains("name them with --endpoints"),
+                "{case} {flag}: {text}"
+            );
+        }
+    }
+    for words in ["top", &lock, &mirror] {
         for (login, expected) in [
             ("", "set --user or ETCDCTL_USER"),
             ("USER=root:SECRET2", "the user or the password is wrong"),
