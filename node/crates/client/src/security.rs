@@ -110,13 +110,13 @@ impl Security {
         let text = text.trim().trim_end_matches('/');
         let (scheme, rest) = match text.split_once("://") {
             Some((scheme, rest)) => (scheme.to_ascii_lowercase(), rest),
-            None if self.is_given => return format!("https://{text}"),
-            None => return text.to_owned(),
+            None if self.is_given => return format!("https://{}", without_brackets(text)),
+            None => return without_brackets(text),
         };
         let authority = rest.split('/').next().unwrap_or(rest);
-        let address = authority.rsplit('@').next().unwrap_or(authority);
+        let address = without_brackets(authority.rsplit('@').next().unwrap_or(authority));
         match scheme.as_str() {
-            "http" => address.to_owned(),
+            "http" => address,
             "https" => format!("https://{address}"),
             _ => text.to_owned(),
         }
@@ -155,6 +155,14 @@ impl Security {
     }
 }
 
+/// Go accepts brackets around every host, and Rust only around an IPv6 address.
+fn without_brackets(address: &str) -> String {
+    match address.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((host, port)) if !host.contains(':') => format!("{host}{port}"),
+        _ => address.to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -167,6 +175,9 @@ mod tests {
             ("a:1", "a:1", "https://a:1"),
             (" http://a:1/", "a:1", "a:1"),
             ("https://a:1", "https://a:1", "https://a:1"),
+            ("[127.0.0.1]:1", "127.0.0.1:1", "https://127.0.0.1:1"),
+            ("https://[a]:1/", "https://a:1", "https://a:1"),
+            ("[::1]:1", "[::1]:1", "https://[::1]:1"),
             ("HTTPS://u:p@a:1/v3", "https://a:1", "https://a:1"),
         ] {
             assert_eq!(plain.endpoint(text), without);
