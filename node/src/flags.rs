@@ -184,7 +184,7 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "warning-unary-request-duration" Duration, "300ms", "Set time duration after which a warning is logged if a unary request takes more than this duration.";
 
     ["Audit log"]
-    "audit-log-path" Text, "", "File for one line of JSON about each selected call; empty turns the audit log off. A link or a device, such as /dev/stdout, is not rotated.";
+    "audit-log-path" Text, "", "File for one line of JSON about each selected call; stdout or - is standard output, and empty turns the audit log off. A link or a device is not rotated.";
     "audit-log-max-bytes" Int, "1073741824", "Size of the audit log with its rotated files, beyond which the oldest is removed.";
     "audit-writes" Text, "all", "Keys whose changes are in the audit log: all, none, or a comma-separated list of prefixes.";
     "audit-reads" Text, "none", "Keys whose reads and watches are in the audit log: all, none, or a comma-separated list of prefixes.";

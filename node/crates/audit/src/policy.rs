@@ -2,6 +2,13 @@
 
 use crate::subject::{Operation, Selection, Subject};
 
+/// Words with which people switch a setting on or off.
+const WORDS: &str =
+    "all any everything true yes on 1 enabled none nothing null false no off 0 disabled";
+
+/// Characters of patterns, of other forms of lists, and of a shell.
+const SPECIAL: &str = "*?^$|;[]{}\"'`\u{2018}\u{2019}\u{201c}\u{201d}";
+
 /// The prefixes whose writes and whose reads are logged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
@@ -35,18 +42,14 @@ impl Prefixes {
     /// Parses `all`, `none`, or prefixes with commas between them, in which `\xNN` is a byte.
     ///
     /// # Errors
-    /// An item is empty, or is a word that must stand alone.
-    pub fn parse(text: &str) -> Result<Self, &'static str> {
-        let prefix = |item: &str| match item.trim() {
-            "" | "all" | "none" | "*" => Err(
-                r"expected all, none, or prefixes of keys with commas between them; write a comma in a prefix as \x2c",
-            ),
-            item => Ok(usage::text::unescape(item)),
-        };
-        match text {
+    /// An item is empty, or was probably not meant literally: it would select nothing, without a sign.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        match text.trim() {
             "all" => Ok(Self(vec![Vec::new()])),
             "none" => Ok(Self(Vec::new())),
-            _ => text.split(',').map(prefix).collect::<Result<_, _>>().map(Self),
+            _ => {
+                text.split(',').map(|item| prefix(item.trim())).collect::<Result<_, _>>().map(Self)
+            }
         }
     }
 
@@ -68,6 +71,30 @@ impl Prefixes {
             prefixes => prefixes.join(&b','),
         }
     }
+}
+
+fn prefix(item: &str) -> Result<Vec<u8>, String> {
+    const EXPECTED: &str = "expected all, none, or prefixes of keys with commas between them";
+    let escaped =
+        |text: &str| text.bytes().map(|byte| format!(r"\x{byte:02x}")).collect::<Vec<_>>().concat();
+    if item.is_empty() {
+        return Err(format!(r"{EXPECTED}; write a comma in a prefix as \x2c"));
+    }
+    if WORDS.split(' ').any(|word| item.eq_ignore_ascii_case(word)) {
+        let (first, rest) = item.split_at(1);
+        return Err(format!(
+            "{EXPECTED}; all and none stand alone, in lower case; for keys that begin with {item:?}, write {}{rest}",
+            escaped(first)
+        ));
+    }
+    let is_special = |char: &char| char.is_whitespace() || SPECIAL.contains(*char);
+    if let Some(special) = item.chars().find(is_special) {
+        return Err(format!(
+            "{EXPECTED}, without patterns, quotes or spaces; remove {special:?}, or write it as {} if the keys contain it",
+            escaped(&special.to_string())
+        ));
+    }
+    Ok(usage::text::unescape(item))
 }
 
 /// Whether a key with the prefix can be in the range. The first such key is the prefix itself, so a
@@ -133,7 +160,27 @@ mod tests {
     #[test]
     fn a_list_with_a_mistake_is_an_error() {
         assert!(policy(r"a\x2cb", "none").writes.overlap(b"a,b/c", b""));
-        for text in ["", "/a,", "/a,all", "*"] {
+        assert!(policy(r"/a/, \x74rue,/b\x20\x2a", "none").writes.overlap(b"/b *c", b""));
+        for text in [
+            "",
+            "/a,",
+            "/a,all",
+            "*",
+            "/a/*",
+            "/a/*/b",
+            "^/a/",
+            "ALL",
+            "None",
+            "true",
+            "off",
+            "\"/a/\"",
+            "'all'",
+            "/a/ /b/",
+            "/a/\n/b/",
+            "/a/;/b/",
+            "[/a/,/b/]",
+            "$PREFIX",
+        ] {
             assert!(Prefixes::parse(text).is_err(), "{text}");
         }
     }
