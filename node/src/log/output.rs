@@ -1,7 +1,7 @@
 //! The outputs of `--log-outputs`, and the thread that writes to each. Only that thread waits for
 //! its output.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt as _;
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use audit::OutputLock;
 
 use super::format::{Format, Line};
 use super::queue::Queue;
@@ -32,6 +33,8 @@ impl<T: Write + AsFd + Send> Descriptor for T {}
 
 pub(super) struct Stream<W> {
     target: W,
+    /// The audit log may write to the same output.
+    lock: OutputLock,
     /// A failed write has left the start of a line.
     is_torn: bool,
 }
@@ -80,7 +83,7 @@ impl Output {
         let Output::Stream(stream) = self else {
             return None;
         };
-        let metadata = duplicate(stream.target.as_fd()).ok()?.metadata().ok()?;
+        let metadata = metadata(stream.target.as_fd())?;
         Some((metadata.dev(), metadata.ino()))
     }
 
@@ -96,7 +99,8 @@ impl Output {
     }
 
     fn stream(target: impl Descriptor + 'static) -> Output {
-        Output::Stream(Stream { target: Box::new(target), is_torn: false })
+        let lock = metadata(target.as_fd()).as_ref().map(OutputLock::of).unwrap_or_default();
+        Output::Stream(Stream { target: Box::new(target), lock, is_torn: false })
     }
 
     fn run(mut self, queue: &Queue, format: Format) {
@@ -117,7 +121,7 @@ impl Output {
     /// Returns the number of lines that are lost.
     fn write(&mut self, lines: &[Arc<Line>]) -> u64 {
         match self {
-            Output::Stream(stream) => return stream.write(lines),
+            Output::Stream(stream) => return stream.lock.clone().hold(|| stream.write(lines)),
             Output::Journal(journal, stderr) => {
                 for line in lines {
                     let text = line.text.trim_end_matches('\n');
@@ -168,6 +172,10 @@ impl<W: Write> Stream<W> {
     }
 }
 
+fn metadata(descriptor: BorrowedFd<'_>) -> Option<Metadata> {
+    duplicate(descriptor).ok()?.metadata().ok()
+}
+
 fn duplicate(descriptor: BorrowedFd<'_>) -> io::Result<File> {
     descriptor.try_clone_to_owned().map(File::from)
 }
@@ -207,6 +215,7 @@ mod tests {
         ];
         let mut stream = Stream {
             target: Scripted { results: results.into(), written: Vec::new() },
+            lock: OutputLock::default(),
             is_torn: false,
         };
         let line = |text| Arc::new(Line::plain(text));

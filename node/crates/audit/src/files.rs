@@ -7,16 +7,22 @@
 //! The numbers grow, so a file is renamed only once, and the order does not depend on a clock. A path
 //! that is not a regular file, such as `/dev/stdout`, is neither rotated nor locked.
 
-use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
-use std::io::{self, Write as _};
+use std::fs::{self, DirBuilder, File, Metadata, Permissions, TryLockError};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{
     DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
 };
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::output_lock::OutputLock;
 
 /// The size of the log is divided among this many files.
 const FILES_MAX: usize = 8;
+
+/// The pause before the next write to a full pipe that the parent has made non-blocking.
+const FULL_PAUSE: Duration = Duration::from_millis(10);
 
 /// The writing end of the log.
 pub(crate) struct Files {
@@ -27,6 +33,8 @@ pub(crate) struct Files {
     mode: Option<u32>,
     /// A failed write may have left a part of a line in a file that must not be truncated.
     is_torn: bool,
+    /// An output that cannot be synced is an error.
+    needs_sync: bool,
 }
 
 struct Open {
@@ -35,22 +43,39 @@ struct Open {
     is_own: bool,
     can_sync: bool,
     inode: u64,
+    lock: OutputLock,
 }
 
 impl Files {
     pub(crate) fn new(path: PathBuf, bytes_max: u64) -> Self {
         let file_bytes_max = bytes_max / FILES_MAX as u64;
-        Self { path, file_bytes_max, open: None, mode: None, is_torn: false }
+        Self { path, file_bytes_max, open: None, mode: None, is_torn: false, needs_sync: false }
+    }
+
+    /// Accepts only a regular file from now on. The path is tested before it is opened, since a pipe
+    /// without a reader would block that.
+    pub(crate) fn require_sync(&mut self) -> io::Result<()> {
+        self.needs_sync = true;
+        fs::metadata(&self.path).map_or(Ok(()), |found| self.check_kind(&found))
+    }
+
+    fn check_kind(&self, output: &Metadata) -> io::Result<()> {
+        if self.needs_sync && !output.is_file() {
+            return Err(io::Error::other(
+                "it is not a regular file, so it cannot be synced as --audit-on-failure=refuse requires; name a file, or use drop",
+            ));
+        }
+        Ok(())
     }
 
     /// Appends whole lines. After an error the file has none of them, and is closed, so that its owner
     /// can free its space.
     pub(crate) fn append(&mut self, lines: &[u8], syncs: bool) -> io::Result<()> {
-        let (mut open, bytes) = self.with_room(lines.len() as u64)?;
+        let (open, bytes) = self.with_room(lines.len() as u64)?;
         if self.is_torn {
-            open.file.write_all(b"\n")?;
+            open.write(b"\n")?;
         }
-        let mut written = open.file.write_all(lines);
+        let mut written = open.write(lines);
         self.is_torn = written.is_err() && !open.is_own;
         if syncs && open.can_sync {
             written = written.and_then(|()| open.file.sync_data());
@@ -119,7 +144,32 @@ impl Files {
             File::open(directory)?.sync_all()?;
         }
         let metadata = file.metadata()?;
-        Ok(Open { file, is_own, can_sync: metadata.is_file(), inode: metadata.ino() })
+        self.check_kind(&metadata)?;
+        let lock = OutputLock::of(&metadata);
+        Ok(Open { file, is_own, can_sync: metadata.is_file(), inode: metadata.ino(), lock })
+    }
+}
+
+impl Open {
+    /// Unlike `write_all`, this waits for a non-blocking output, whose error would tear a line.
+    fn write(&self, mut rest: &[u8]) -> io::Result<()> {
+        if rest.is_empty() {
+            return Ok(());
+        }
+        self.lock.hold(|| {
+            while !rest.is_empty() {
+                match (&self.file).write(rest) {
+                    Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                    Ok(written) => rest = &rest[written..],
+                    Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                        std::thread::sleep(FULL_PAUSE);
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(())
+        })
     }
 }
 
@@ -195,6 +245,17 @@ mod tests {
         fs::remove_file(&path).unwrap();
         files.append(b"b\n", false).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "b\n");
+    }
+
+    #[test]
+    fn an_output_that_cannot_be_synced_is_an_error_if_calls_depend_on_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let link = dir.path().join("audit.log");
+        let mut files = Files::new(link.clone(), 1 << 20);
+        files.require_sync().unwrap();
+        std::os::unix::fs::symlink("/dev/null", &link).unwrap();
+        assert!(files.append(b"line\n", true).is_err());
+        assert!(files.require_sync().is_err());
     }
 
     #[test]

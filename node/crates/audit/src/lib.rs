@@ -8,6 +8,7 @@
 //! - `policy`: which subjects get a line.
 //! - `line`: the format.
 //! - `files`: the file, its rotation, and the repair of a torn line.
+//! - `output_lock`: keeps these lines and those of the member's log apart on a shared output.
 //! - `log`: the queue and its writer, and the two rules for a log that cannot be written.
 //!
 //! `rpc` adds the lines of calls, and `server` those of changes that need no call, such as the end
@@ -17,6 +18,7 @@
 mod files;
 mod line;
 mod log;
+mod output_lock;
 mod policy;
 mod subject;
 pub mod subjects;
@@ -24,5 +26,6 @@ pub mod subjects;
 pub use files::rotated_files;
 pub use line::{Caller, Ending, Event, KEY_BYTES_MAX, Outcome};
 pub use log::{Config, Log, OnFailure, Refused, write_metrics};
+pub use output_lock::OutputLock;
 pub use policy::{Policy, Prefixes};
 pub use subject::Subject;

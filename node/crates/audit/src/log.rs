@@ -145,7 +145,9 @@ impl Log {
         let writer = log.clone();
         std::thread::Builder::new().name("audit".to_owned()).spawn(move || {
             let is_full = |kind| matches!(kind, ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
-            let opened = files.append(b"", false);
+            let refuses = writer.config.on_failure == OnFailure::Refuse;
+            let opened = if refuses { files.require_sync() } else { Ok(()) };
+            let opened = opened.and_then(|()| files.append(b"", false));
             let opened =
                 opened.or_else(|error| if is_full(error.kind()) { Ok(()) } else { Err(error) });
             let _ = report.send(opened);

@@ -1,10 +1,12 @@
 //! The audit log: what its lines have, the commands of its page, and disks that are full or hang.
 
-use std::fs::{self, File};
-use std::io::Read as _;
+use std::fs;
+use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::TcpStream;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
@@ -469,7 +471,7 @@ fn on_a_full_disk_calls_are_refused_and_leases_go_on() {
     assert!(search(&cluster, &["--deleted"]).iter().all(|line| line["note"].is_string()));
 }
 
-/// A pipe that is not read stands for the disk.
+/// A pipe without a reader, which takes the place of the file, stands for the disk.
 #[test]
 fn with_a_log_that_hangs_no_change_takes_effect_and_the_member_stops() {
     let Some(mut cluster) = prepare("audit_hang", 1, &["--audit-on-failure=refuse"]) else {
@@ -477,9 +479,15 @@ fn with_a_log_that_hangs_no_change_takes_effect_and_the_member_stops() {
     };
     let pipe = cluster.dir().join("pipe");
     assert!(Command::new("mkfifo").arg(&pipe).status().expect("started").success());
-    let _unread = open_pipe(&pipe);
-    cluster.members[0].set_flag("audit-log-path", &pipe.display().to_string());
+    let member = &mut cluster.members[0];
+    let log = log_of(member);
+    member.set_flag("audit-log-path", &pipe.display().to_string());
+    member.spawn();
+    assert!(!member.wait_exit(SOON).success());
+    assert!(member.log_text().contains("cannot be synced"), "{}", member.log_text());
+    member.set_flag("audit-log-path", &log.display().to_string());
     cluster.start_all();
+    fs::rename(&pipe, log).expect("the test's own directory");
     let mut kv = client(&cluster.endpoints());
     let status = runtime().block_on(kv.txn(large_txn(128))).expect_err("refused");
     assert!(status.message().contains(REFUSED), "{status}");
@@ -495,7 +503,43 @@ fn with_a_log_that_hangs_no_change_takes_effect_and_the_member_stops() {
     assert!(cluster.members[0].log_text().contains("the last lines of the audit log are lost"));
 }
 
-/// For writing too, since it would otherwise wait for a writer.
-fn open_pipe(path: &Path) -> File {
-    File::options().read(true).write(true).open(path).expect("the pipe exists")
+/// As under systemd, both streams are one socket. It is read in small pieces, so it is often full.
+#[test]
+fn lines_of_both_logs_stay_whole_on_a_shared_output() {
+    const CALLS: usize = 200;
+    let flags = ["--warning-apply-duration=1ns", "--warning-unary-request-duration=1ns"];
+    let Some(mut cluster) = prepare("audit_stdout", 1, &flags) else {
+        return;
+    };
+    let member = &mut cluster.members[0];
+    member.set_flag("audit-log-path", "-");
+    let (mut journal, output) = UnixStream::pair().expect("descriptors");
+    let stream = || OwnedFd::from(output.try_clone().expect("a descriptor"));
+    let child =
+        Command::new(quorate()).args(&member.flags).stdout(stream()).stderr(stream()).spawn();
+    let mut child = Killed(child.expect("quorate starts"));
+    drop(output);
+    let endpoint = member.endpoint();
+    eventually("the member", SOON, || member.is_ready().then_some(()).ok_or(String::new()));
+    let mut kv = client(&[endpoint]);
+    for _ in 0..CALLS {
+        let put = pb::PutRequest { key: "k".repeat(4000).into(), ..Default::default() };
+        runtime().block_on(kv.put(put)).expect("the output delays no call");
+    }
+
+    journal.set_read_timeout(Some(SOON)).expect("a socket");
+    let lines = BufReader::with_capacity(256, &mut journal).lines();
+    let lines = lines.map(|line| line.expect("a line"));
+    let parsed = lines.map(|line| serde_json::from_str::<Value>(&line).expect(&line));
+    assert_eq!(parsed.filter(|line| line["method"] == "Put").take(CALLS).count(), CALLS);
+    assert!(child.0.try_wait().expect("a child").is_none());
+}
+
+struct Killed(Child);
+
+impl Drop for Killed {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
 }
