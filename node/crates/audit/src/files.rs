@@ -1,7 +1,7 @@
 //! The files of the log.
 //!
 //! ```text
-//! audit.log ── full ──▶ audit.log.1, audit.log.2, … ── the oldest ──▶ removed
+//! audit.log ── full ──▶ audit.log.1.full, audit.log.2.full, … ── the oldest ──▶ removed
 //! ```
 //!
 //! The numbers grow, so a file is renamed only once, and the order does not depend on a clock. A path
@@ -13,10 +13,11 @@ use std::os::fd::AsFd as _;
 use std::os::unix::fs::{
     DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
 };
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::output_lock::OutputLock;
+use crate::rotated::{directory_of, rotate};
 
 /// The size of the log is divided among this many files.
 const FILES_MAX: usize = 8;
@@ -104,19 +105,8 @@ impl Files {
             return Ok((open, metadata.len()));
         }
         self.mode = Some(metadata.mode());
-        self.rotate()?;
+        rotate(&self.path, FILES_MAX - 1)?;
         Ok((self.open_file()?, 0))
-    }
-
-    fn rotate(&self) -> io::Result<()> {
-        let rotated = rotated_files(&self.path)?;
-        let next = rotated.last().map_or(1, |(number, _)| number.saturating_add(1));
-        fs::rename(&self.path, self.path.with_added_extension(next.to_string()))?;
-        // Next to these, there are the renamed file and the new one.
-        for (_, path) in rotated.iter().rev().skip(FILES_MAX - 2) {
-            fs::remove_file(path)?;
-        }
-        Ok(())
     }
 
     fn open_file(&mut self) -> io::Result<Open> {
@@ -183,30 +173,12 @@ fn end_torn_line(file: &mut File) -> io::Result<()> {
     if last == *b"\n" { Ok(()) } else { file.write_all(b"\n") }
 }
 
-/// The rotated files of the log at `path` with their numbers, the oldest first.
-///
-/// # Errors
-/// Its directory cannot be read.
-pub fn rotated_files(path: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
-    let mut rotated = Vec::new();
-    for entry in fs::read_dir(directory_of(path))? {
-        let other = entry?.path();
-        let number = other.extension().and_then(|text| text.to_str()?.parse().ok());
-        if let Some(number) = number.filter(|_| other.file_stem() == path.file_name()) {
-            rotated.push((number, other));
-        }
-    }
-    rotated.sort();
-    Ok(rotated)
-}
-
-fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."))
-}
-
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
+    use crate::rotated::rotated_files;
 
     fn mode(path: &Path) -> u32 {
         fs::metadata(path).unwrap().mode() & 0o777
@@ -224,7 +196,7 @@ mod tests {
         for number in 100..130 {
             files.append(format!("{number}.\n").as_bytes(), false).unwrap();
         }
-        let rotated = rotated_files(&path).unwrap().into_iter().map(|(_, path)| path);
+        let rotated = rotated_files(&path).unwrap().into_iter().map(|file| file.path);
         let all: String =
             rotated.chain([path.clone()]).map(|path| fs::read_to_string(path).unwrap()).collect();
         assert_eq!(all, (114..130).map(|number| format!("{number}.\n")).collect::<String>());

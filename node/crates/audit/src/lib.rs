@@ -7,7 +7,8 @@
 //! - `subject`, [`subjects`]: what a request is about, without its values and passwords.
 //! - `policy`: which subjects get a line.
 //! - `line`: the format.
-//! - `files`: the file, its rotation, and the repair of a torn line.
+//! - `files`: the file, and the repair of a torn line.
+//! - `rotated`: the rotation, and the names of its files.
 //! - `output_lock`: keeps these lines and those of the member's log apart on a shared output.
 //! - `log`: the queue and its writer, and the two rules for a log that cannot be written.
 //!
@@ -20,12 +21,13 @@ mod line;
 mod log;
 mod output_lock;
 mod policy;
+mod rotated;
 mod subject;
 pub mod subjects;
 
-pub use files::rotated_files;
 pub use line::{Caller, Ending, Event, KEY_BYTES_MAX, Outcome};
 pub use log::{Config, Log, OnFailure, Refused, write_metrics};
 pub use output_lock::OutputLock;
 pub use policy::{Policy, Prefixes};
+pub use rotated::{Name, Rotated, rotated_files};
 pub use subject::Subject;

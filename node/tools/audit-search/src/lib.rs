@@ -3,7 +3,8 @@
 //! - `entry`: a line of the log, parsed.
 //! - `query`: the flags, and which lines they select.
 //! - `report`: the lines that were found, in order, and what limits the result.
-//! - `search`: reads the files.
+//! - `search`: finds the lines.
+//! - `source`: the files of the logs, in order.
 //!
 //! `kubectl quorate audit` runs the command in each Pod, and joins the outputs in a [`Report`].
 #![forbid(unsafe_code)]
@@ -12,6 +13,7 @@ mod entry;
 mod query;
 mod report;
 mod search;
+mod source;
 
 use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;

@@ -2,25 +2,14 @@
 //! the result names.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _, Seek as _};
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::Result;
 
 use crate::entry::Entry;
 use crate::query::Query;
 use crate::report::Report;
-
-/// No member writes a line of this length. A longer one is read in pieces, which count as damaged.
-const LINE_BYTES_MAX: u64 = 1 << 20;
-
-/// An open file, which a rotation does not affect.
-struct Source {
-    path: PathBuf,
-    file: File,
-}
+use crate::source::{Source, open};
 
 /// Searches the logs at these paths, with their rotated files.
 pub(crate) fn search<'a>(query: &'a Query, paths: &[PathBuf]) -> Result<Report<'a>> {
@@ -130,64 +119,12 @@ fn add_calls_on_leases(query: &Query, sources: &[Source], report: &mut Report<'_
     Ok(())
 }
 
-/// Opens the files of each log, the oldest first, and each file once.
-fn open(paths: &[PathBuf], report: &mut Report<'_>) -> Result<Vec<Source>> {
-    let mut sources = Vec::new();
-    let mut seen = HashSet::new();
-    // A pattern of the shell names the rotated files too, but not in their order.
-    let is_rotated = |path: &Path| {
-        let number = path.extension().and_then(|text| text.to_str()?.parse::<u64>().ok());
-        number.is_some() && paths.contains(&path.with_extension(""))
-    };
-    for path in paths.iter().filter(|path| !is_rotated(path)) {
-        let cannot = |path: &Path| format!("cannot read {}", path.display());
-        ensure!(
-            path.metadata().with_context(|| cannot(path))?.is_file(),
-            "{} is not a file; expected the --audit-log-path of a member, or a copy",
-            path.display()
-        );
-        // Before the list, so that a rotation between the two hides no file.
-        let current = (path.clone(), File::open(path));
-        let rotated = audit::rotated_files(path).with_context(|| cannot(path))?;
-        for ((number, before), (next, _)) in rotated.iter().zip(rotated.iter().skip(1)) {
-            if next - number > 1 {
-                report.note(format!("the file after {} is missing", before.display()));
-            }
-        }
-        let rotated = rotated.into_iter().map(|(_, path)| (path.clone(), File::open(path)));
-        let is_removed = |file: &io::Result<File>| {
-            file.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound)
-        };
-        for (path, file) in rotated.filter(|(_, file)| !is_removed(file)).chain([current]) {
-            let file = file.with_context(|| cannot(&path))?;
-            let metadata = file.metadata().with_context(|| cannot(&path))?;
-            if seen.insert((metadata.dev(), metadata.ino())) {
-                sources.push(Source { path, file });
-            }
-        }
-    }
-    Ok(sources)
-}
-
-impl Source {
-    /// Passes on each line that the file has now.
-    fn read(&self, mut each: impl FnMut(&str)) -> Result<()> {
-        let mut read = || {
-            (&self.file).rewind()?;
-            let mut reader = BufReader::new((&self.file).take(self.file.metadata()?.len()));
-            let mut line = Vec::new();
-            while reader.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? > 0 {
-                each(String::from_utf8_lossy(&line).trim_end());
-                line.clear();
-            }
-            io::Result::Ok(())
-        };
-        read().with_context(|| format!("cannot read {}", self.path.display()))
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
+
+    use flate2::write::GzEncoder;
+
     use super::*;
     use crate::Flags;
 
@@ -225,6 +162,33 @@ mod tests {
     }
 
     #[test]
+    fn the_files_of_the_member_of_an_earlier_release_and_of_logrotate_are_read_in_order() {
+        for suffixes in [
+            [".9.full", ".10.full", ".11.full"],
+            [".9", ".10", ".11"],
+            [".9", ".10", ".1.full"],
+            [".3.gz", ".2.gz", ".1"],
+            ["-20270101.gz", ".1.full", "-20270102"],
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let methods = ["AuditStarted", "AuditStopped", "AuditStarted", "AuditStopped"];
+            for ((suffix, method), time) in suffixes.iter().chain(&[""]).zip(methods).zip(1..) {
+                let mut bytes = line(time, time, method, "OK", "").into_bytes();
+                if suffix.contains("gz") {
+                    let mut packed = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+                    packed.write_all(&bytes).unwrap();
+                    bytes = packed.finish().unwrap();
+                }
+                std::fs::write(dir.path().join(format!("audit.log{suffix}")), bytes).unwrap();
+            }
+            let flags: Flags = cli::parse(&["--key=k", "f"].map(str::to_owned)).unwrap();
+            let text = search(&flags.query, &[dir.path().join("audit.log")]).unwrap().finish(false);
+            let is_complete = text.contains("covers 1 to 4") && text.contains("from 2 to 3");
+            assert!(is_complete && text.matches("note: ").count() == 2, "{suffixes:?}: {text}");
+        }
+    }
+
+    #[test]
     fn later_calls_on_a_lease_hide_no_revocation_and_periods_without_lines_are_named() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("audit.log");
@@ -248,7 +212,7 @@ mod tests {
         let text = search(&flags.query, &[path]).unwrap().finish(false);
         assert!(text.contains("3 m LeaseRevoke OK lease=7 user=ann"), "{text}");
         assert!(!text.contains("bob") && !text.contains("Started"), "{text}");
-        for note in ["from 7 to 8", "--audit-writes=/a", "log.1 is missing"] {
+        for note in ["from 7 to 8", "--audit-writes=/a", "log.3 is missing"] {
             assert!(text.contains(note), "{note}: {text}");
         }
     }

@@ -233,7 +233,10 @@ fn every_way_to_a_key_has_a_line() {
         parts.flat_map(|line| line["ops"].as_array().cloned().expect("ops")).collect();
     assert_eq!(ops.len(), 4002);
     assert_eq!(ops[4001], json!({"op": "delete", "key": shown, "deleted": 1}));
-    assert!(log_of(member).with_extension("log.1").exists(), "the search has read a rotated file");
+    assert!(
+        log_of(member).with_extension("log.1.full").exists(),
+        "the search has read a rotated file"
+    );
 
     // The gateway, a websocket, locks and elections.
     let lease = json!({"ID": 7, "TTL": 600});
