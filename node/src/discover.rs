@@ -113,7 +113,8 @@ fn address(endpoint: &str, given: &Given) -> Result<String> {
         matches!(port, Some(Ok(_))),
         "invalid value {endpoint:?} for flag --discovery-endpoints: expected host:port"
     );
-    Ok(if uses_tls { format!("https://{address}") } else { address.to_owned() })
+    let address = service::Security::default().endpoint(address);
+    Ok(if uses_tls { format!("https://{address}") } else { address })
 }
 
 /// The certificates of the connections to the service.

@@ -1,7 +1,7 @@
 //! Reads the files of audit logs: once for the query, and once more for the calls on the leases that
 //! the result names.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 
 use anyhow::Result;
