@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::time::Duration;
 
@@ -515,7 +515,7 @@ fn lines_of_both_logs_stay_whole_on_a_shared_output() {
         return;
     };
     let member = &mut cluster.members[0];
-    member.set_flag("audit-log-path", "-");
+    member.set_flag("audit-log-path", "/dev/stdout");
     let (mut journal, output) = UnixStream::pair().expect("descriptors");
     let stream = || OwnedFd::from(output.try_clone().expect("a descriptor"));
     let child =
@@ -523,8 +523,14 @@ fn lines_of_both_logs_stay_whole_on_a_shared_output() {
     let mut child = Killed(child.expect("quorate starts"));
     drop(output);
     let endpoint = member.endpoint();
-    eventually("the member", SOON, || member.is_ready().then_some(()).ok_or(String::new()));
+    eventually("the port", SOON, || {
+        TcpStream::connect(&endpoint).map_err(|error| error.to_string())
+    });
     let mut kv = client(&[endpoint]);
+    eventually("the member", SOON, || {
+        let read = pb::RangeRequest { key: "k".into(), ..Default::default() };
+        runtime().block_on(kv.range(read)).map_err(|status| status.to_string())
+    });
     for _ in 0..CALLS {
         let put = pb::PutRequest { key: "k".repeat(4000).into(), ..Default::default() };
         runtime().block_on(kv.put(put)).expect("the output delays no call");

@@ -128,7 +128,7 @@ fn every_command_names_the_reason_of_a_denial() {
     let endpoint = cluster.members[0].endpoint();
     let mirror = format!("migrate mirror --data-dir={}/mirror", cluster.dir().display());
     let closed = format!("--endpoints=127.0.0.1:{}", ports::free());
-    let lock = format!("bench lock --total=1 --endpoints={endpoint}");
+    let open = format!("--endpoints={endpoint}");
     for case in ["put", "txn-mixed", "watch-latency", "lease-keepalive", "lock", "kubernetes"] {
         for flag in ["", "--endpoints=", "--discovery-srv="] {
             let (succeeds, text) =
@@ -139,7 +139,7 @@ fn every_command_names_the_reason_of_a_denial() {
             );
         }
     }
-    for words in ["top", &lock, &mirror] {
+    for words in ["top", "bench lock --total=1", &mirror] {
         for (login, expected) in [
             ("", "set --user or ETCDCTL_USER"),
             ("USER=root:SECRET2", "the user or the password is wrong"),
@@ -148,7 +148,8 @@ fn every_command_names_the_reason_of_a_denial() {
             ("AUTH_JWT_TOKEN=SECRET.1", "replace --auth-jwt-token"),
             (&closed, "check that the member runs"),
         ] {
-            let line = format!("{words} {PATIENT} ENDPOINTS={endpoint} {login}");
+            let endpoints = if login == closed { "" } else { &open };
+            let line = format!("{words} {PATIENT} {endpoints} {login}");
             let (_, text) = run(&quorate(), &line);
             assert!(text.contains(expected), "{line}: {text}");
         }
@@ -212,7 +213,19 @@ fn an_advertised_url_gets_no_password_and_the_token_only_in_the_same_cluster() {
         assert_eq!(take(&to_own), (false, true), "{words}: {text}");
     }
 
+    // A member with another kind of tokens rejects each one, which must cause no login there.
+    let key = cluster.dir().join("jwt.key");
+    std::fs::write(&key, "key").expect("the directory is writable");
     let member = &mut cluster.members[1];
+    member.terminate();
+    member.set_flag("auth-token", &format!("jwt,sign-method=HS256,priv-key={}", key.display()));
+    member.start();
+    eventually("the rejected token", DEADLINE, || {
+        let (_, text) = run(&quorate(), &format!("top --once {login}"));
+        assert!(!take(&to_own).0, "{text}");
+        text.contains("the same --auth-token").then_some(()).ok_or(text)
+    });
+
     member.terminate();
     member.set_flag("advertise-client-urls", &foreign_url);
     member.start();
