@@ -152,7 +152,8 @@ impl Store {
     pub(super) fn replace(&mut self, index: usize) {
         let mut repair = Command::new(quorate());
         let member = &self.members[index];
-        repair.arg("repair").args(self.client_flags()).arg("--").args(&member.flags);
+        repair.arg("repair").arg(format!("--endpoints={}", self.urls().join(",")));
+        repair.args(self.client_flags()).arg("--").args(&member.flags);
         let data = member.data_dir.join("member");
         self.while_killed(index, || {
             fs::remove_dir_all(data).expect("the member has data");
