@@ -199,18 +199,7 @@ pub(crate) const CRATES: &[Crate] = &[
     ),
     normal(
         "quorate-backup",
-        &[
-            "api",
-            "backend",
-            "cli",
-            "client",
-            "membership",
-            "metrics",
-            "mvcc",
-            "replica",
-            "schedule",
-            "tls",
-        ],
+        &["api", "backend", "cli", "client", "metrics", "mvcc", "replica", "schedule", "tls"],
     ),
     // the operator
     pure("crd", &[]),

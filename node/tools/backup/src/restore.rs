@@ -2,20 +2,22 @@
 //!
 //! It has the snapshot, the archived revisions up to a target, and a revision that no client has seen.
 
+mod record;
+mod seen;
+
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use api::authpb::{User, UserAddOptions};
 use backend::{Bucket, Writer};
-use bytes::Bytes;
 use clap::Args;
 use jiff::Timestamp;
-use membership::Member;
 use prost::Message as _;
-use replica::database::Database;
 use replica::directory::NewDirectory;
 use serde_json::json;
 
+use self::record::Record;
 use crate::catalog::Catalog;
 use crate::choice;
 use crate::codec::hex;
@@ -26,8 +28,8 @@ use crate::snapshot;
 use crate::store::{self, Store};
 use crate::target::{self, Target};
 
-/// Added to a revision that is ahead of the clock: more than a week of 1000 writes per second.
-const REVISION_INCREASE: i64 = 1_000_000_000;
+/// The member's variable for `--wal-dir`. Its settings are often loaded for a restore.
+const WAL_DIR_VARIABLE: &str = "ETCD_WAL_DIR";
 
 #[derive(Debug, Args)]
 pub(crate) struct Flags {
@@ -47,7 +49,7 @@ pub(crate) struct Flags {
     #[arg(long, group = "target")]
     revision: Option<i64>,
     /// Apply archived revisions up to this time, such as 2026-12-24T18:00:00Z
-    #[arg(long, group = "target")]
+    #[arg(long, group = "target", value_parser = parse_time)]
     time: Option<Timestamp>,
     /// Apply all archived revisions
     #[arg(long, group = "target")]
@@ -55,6 +57,9 @@ pub(crate) struct Flags {
     /// The data directory of the new member
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: PathBuf,
+    /// Its --wal-dir, which must be empty [default: $ETCD_WAL_DIR]
+    #[arg(long, value_name = "DIRECTORY")]
+    wal_dir: Option<OsString>,
     /// The name of the new member
     #[arg(long)]
     name: String,
@@ -64,6 +69,9 @@ pub(crate) struct Flags {
     /// A text that no other cluster has used; the new IDs are derived from it [default: a random one]
     #[arg(long, value_name = "TEXT")]
     initial_cluster_token: Option<String>,
+    /// Continue above this revision, if clients have seen one of a cluster that has no backup here
+    #[arg(long, value_name = "REVISION", value_parser = cli::number(1..=seen::REVISION_MAX))]
+    seen_revision: Option<i64>,
     /// If auth is enabled in the snapshot, add this user with the root role and without a password
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     root_user: Option<String>,
@@ -74,7 +82,36 @@ pub(crate) struct Flags {
     store: store::Flags,
 }
 
+fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
+    let text = text.trim();
+    let text = text.strip_suffix(" UTC").map_or_else(|| text.to_owned(), |time| format!("{time}Z"));
+    text.parse().map_err(|_| {
+        "expected a date, a time and an offset, such as 2026-12-24T18:00:00Z or 2026-12-24T19:00:00+01:00"
+    })
+}
+
 impl Flags {
+    fn wal_dir(&self) -> Option<PathBuf> {
+        let given = self.wal_dir.clone().or_else(|| std::env::var_os(WAL_DIR_VARIABLE));
+        given.filter(|dir| !dir.is_empty()).map(PathBuf::from)
+    }
+
+    fn record(&self, directory: &NewDirectory, sha256: &str, revision: i64) -> Record {
+        Record {
+            member_id: directory.member().id.to_string(),
+            sha256: sha256.to_ascii_lowercase(),
+            target: self.target().map(|target| match target {
+                Target::Revision(revision) => format!("--revision={revision}"),
+                Target::Time(time) => format!("--time={time}"),
+                Target::Latest => "--latest".to_owned(),
+            }),
+            root_user: self.root_user.clone(),
+            wal_dir: self.wal_dir().map(|dir| dir.display().to_string()),
+            seen_revision: self.seen_revision,
+            revision,
+        }
+    }
+
     fn target(&self) -> Option<Target> {
         let revision = self.revision.map(Target::Revision);
         revision.or(self.time.map(Target::Time)).or(self.latest.then_some(Target::Latest))
@@ -99,9 +136,10 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     // With the ID of an earlier cluster, the backups of the new one would go to that one's directory.
     let token = flags.initial_cluster_token.clone().unwrap_or(hex(random::<16>()?));
     let directory = NewDirectory::new(&flags.data_dir, &flags.name, urls, &token)?;
+    let directory = directory.with_wal_dir(flags.wal_dir().as_deref())?;
     let finished = flags.data_dir.join("member");
     if finished.try_exists()? {
-        return check_restored(&finished, directory.member());
+        return check_restored(flags, &directory, &finished, progress);
     }
     progress.step("connecting to the store");
     let store = Store::open(&flags.store)?;
@@ -110,6 +148,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     let replay = replay.transpose()?;
 
     let file = directory.prepare()?;
+    directory.try_wal_dir()?;
     let mut database = snapshot::download(&store, &key, &sha256, &file, progress)?;
     adapt_auth(&mut database.writer, flags)?;
     let time = match replay {
@@ -120,10 +159,10 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     progress.step("writing the data directory");
     let revision = database.mvcc.revision();
     let keys = database.mvcc.keys();
-    let raised = raised_revision(revision, Timestamp::now());
-    // The member continues at this revision, and runs the compaction when it starts.
-    let scheduled = Bytes::copy_from_slice(&mvcc::Revision::new(raised, 0).to_bytes());
-    database.writer.put(Bucket::Meta, b"scheduledCompactRev", scheduled);
+    let seen = seen::highest_revision(&store, &key).max(flags.seen_revision.unwrap_or(0));
+    let raised = mvcc::unused_revision(revision.max(seen), Timestamp::now().as_microsecond());
+    mvcc::raise_revision(&mut database.writer, raised);
+    directory.add_file(record::FILE, &flags.record(&directory, &sha256, revision).encode()?)?;
     directory.finish(&mut database)?;
     let cluster_id = format!("{:016x}", directory.cluster_id());
     let result = json!({"revision": revision, "time": time, "keys": keys,
@@ -138,28 +177,46 @@ fn snapshot_time(store: &Store, key: &str) -> Option<Timestamp> {
     Some(manifest.time)
 }
 
-/// An init container may run again, and must then keep the data.
-fn check_restored(directory: &Path, member: &Member) -> Result<String> {
-    let exists = || {
+/// Succeeds only if the same restore has made the directory `member`.
+fn check_restored(
+    flags: &Flags,
+    directory: &NewDirectory,
+    member: &Path,
+    progress: &Progress,
+) -> Result<String> {
+    let refusal = |content: &str| {
         format!(
-            "{} has the data of another member; use an empty data directory",
-            directory.display()
+            "{} has {content}, so nothing was restored; move it away, or use an empty data directory",
+            member.display()
         )
     };
-    let file = directory.join("snap/db");
-    let database = Database::open(&file, mvcc::Arrived::default()).with_context(exists)?;
-    let record = database.writer.get(Bucket::Members, member.id.to_string().as_bytes())?;
-    record.with_context(exists)?;
-    Ok(format!("{} is restored already", directory.display()))
-}
-
-/// A revision that no client has seen: the time in microseconds, since no cluster makes a million
-/// revisions per second. A fixed increase would repeat revisions if a backup is restored twice.
-fn raised_revision(revision: i64, now: Timestamp) -> i64 {
-    match now.as_microsecond() {
-        now if now > revision => now,
-        _ => revision + REVISION_INCREASE,
-    }
+    let found = Record::read(member).with_context(|| refusal("the data of an earlier cluster"))?;
+    let is_same_member = found.member_id == directory.member().id.to_string();
+    ensure!(is_same_member, refusal("the data of another member"));
+    let mut revision = found.revision;
+    // The operator names the snapshot. Its Pod may start again when the member has run, and must
+    // not depend on the store then.
+    let sha256 = if let Some(sha256) = &flags.sha256 {
+        sha256.clone()
+    } else {
+        let wal_dir = flags.wal_dir().unwrap_or_else(|| member.join("wal"));
+        let is_unused = replica::directory::is_unused(&wal_dir);
+        ensure!(is_unused, refusal("data that has changed since its restore"));
+        let store = Store::open(&flags.store)?;
+        let (key, sha256) = flags.snapshot(&store, progress)?;
+        if flags.latest {
+            revision = target::plan(&store, &key, Target::Latest)?.last;
+        }
+        sha256
+    };
+    ensure!(
+        found == flags.record(directory, &sha256, revision),
+        refusal(&format!(
+            "revision {} from a restore with another snapshot, target or flag",
+            found.revision
+        ))
+    );
+    Ok(format!("{} is restored already; this command has changed nothing", member.display()))
 }
 
 fn adapt_auth(writer: &mut Writer, flags: &Flags) -> Result<()> {
@@ -180,4 +237,19 @@ fn adapt_auth(writer: &mut Writer, flags: &Flags) -> Result<()> {
         writer.put(Bucket::AuthUsers, name.as_bytes(), user.encode_to_vec().into());
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_has_an_offset_or_is_refused_with_an_example() {
+        for text in ["2027-01-05T15:00:00Z", "2027-01-05 15:00 UTC", "2027-01-05 16:00:00+01:00"] {
+            assert_eq!(parse_time(text).unwrap().to_string(), "2027-01-05T15:00:00Z");
+        }
+        for text in ["Tue Jan  5 15:00:00 UTC 2027", "2027-01-05 15:00", "2027-01-05", ""] {
+            assert!(parse_time(text).unwrap_err().contains("such as 2026-"), "{text}");
+        }
+    }
 }

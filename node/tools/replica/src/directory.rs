@@ -8,6 +8,7 @@
 //! of it.
 
 use std::fs::{self, File};
+use std::io::Write as _;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -117,6 +118,17 @@ impl NewDirectory {
         Ok(unfinished.join("snap/db"))
     }
 
+    /// Writes a file that appears in `member` when the directory is complete.
+    pub fn add_file(&self, name: &str, content: &[u8]) -> Result<()> {
+        let path = self.unfinished().join(name);
+        let write = || {
+            let mut file = File::create(&path)?;
+            file.write_all(content)?;
+            file.sync_all()
+        };
+        write().with_context(|| format!("cannot write {}", path.display()))
+    }
+
     /// Commits the database at the path of [`NewDirectory::prepare`], and completes the directory.
     pub fn finish(&self, database: &mut Database) -> Result<()> {
         if database.storage_version.is_none() {
@@ -136,6 +148,14 @@ impl NewDirectory {
     fn unfinished(&self) -> PathBuf {
         self.data_dir.join(UNFINISHED)
     }
+}
+
+/// Whether the log of a completed directory is intact, and no member has added an entry to it.
+pub fn is_unused(wal_dir: &Path) -> bool {
+    let start = wal::start_snapshot(&RealDisk, wal_dir, |_| true);
+    let log = start.and_then(|start| wal::read(&RealDisk, wal_dir, &start));
+    // A member that has run has voted for itself.
+    log.is_ok_and(|log| log.entries.is_empty() && log.hard_state.vote == 0)
 }
 
 /// Makes `member` the only one, as if by one more entry of the log. Returns its position.

@@ -81,6 +81,55 @@ fn takes_over_and_restores(kind: Kind) {
 }
 
 #[test]
+fn a_restore_succeeds_only_if_the_member_gets_its_data() {
+    let Some(mut cluster) = start(Kind::Quorate) else { return };
+    let mut site = Site::new(&cluster);
+    site.ok(&["schedule", "--now"]);
+    cluster.etcdctl().ok(&["put", "key", "kept"]);
+    site.ok(&["schedule", "--now"]);
+    let older = site.backups().remove(1);
+    let old = &mut cluster.members[0];
+    old.kill();
+    let token = old.flags.iter().find_map(|flag| flag.strip_prefix("--initial-cluster-token="));
+    let [name, data_dir, peer_urls, token] = old.restore_flags(token.unwrap());
+    let restore = ["restore", &name, &data_dir, &peer_urls, &token];
+    site.fails(&restore, 1, "has the data of an earlier cluster");
+
+    // The log is on another disk, and only the old database is moved away at first.
+    let wal_dir = site.path("wal").display().to_string();
+    fs::rename(old.data_dir.join("member/wal"), &wal_dir).unwrap();
+    fs::remove_dir_all(&old.data_dir).unwrap();
+    site.variables.push(("ETCD_WAL_DIR".to_owned(), wal_dir.clone()));
+    site.fails(&restore, 1, "use an empty directory");
+    fs::remove_dir_all(&wal_dir).unwrap();
+    let raised = |result: String| {
+        serde_json::from_str::<Value>(&result).unwrap()["raisedRevision"].as_i64().unwrap()
+    };
+    assert!(raised(site.ok(&restore)) < 10_i64.pow(14));
+    assert!(site.ok(&restore).contains("restored already"));
+    site.fails(&[&restore[..], &["--backup", &older]].concat(), 1, "another snapshot");
+    site.fails(&[&restore[..], &["--revision=2"]].concat(), 1, "another snapshot");
+    old.set_flag("wal-dir", &wal_dir);
+    old.start();
+    assert_eq!(old.etcdctl().ok(&["del", "key"]), "1\n");
+    old.kill();
+    site.fails(&restore, 1, "has changed since its restore");
+
+    // A cluster with 16 digits has a backup, and then an earlier one is restored.
+    let seen = 1_700_000_000_000_000;
+    let flag = format!("--seen-revision={seen}");
+    fs::remove_dir_all(&old.data_dir).unwrap();
+    fs::remove_dir_all(&wal_dir).unwrap();
+    let long = raised(site.ok(&["restore", &name, &data_dir, &peer_urls, &flag]));
+    assert!(long > seen);
+    old.start();
+    site.ok(&["schedule", "--now"]);
+    let elsewhere = format!("--data-dir={}", site.path("other").display());
+    let restore = ["restore", &name, &elsewhere, &peer_urls, "--wal-dir=", "--backup", &older];
+    assert!(raised(site.ok(&restore)) > long);
+}
+
+#[test]
 fn a_backup_from_a_clock_that_is_behind_does_not_pass_for_an_earlier_state() {
     let Some(cluster) = start(Kind::Quorate) else { return };
     let mut site = Site::new(&cluster);
