@@ -114,7 +114,21 @@ pub(crate) const CRATES: &[Crate] = &[
     normal("bench", &["api", "cli", "client", "connect", "local"]),
     normal(
         "offline",
-        &["api", "backend", "cli", "membership", "platform", "raftpb", "snap", "wal"],
+        &[
+            "api",
+            "apply",
+            "auth",
+            "backend",
+            "cli",
+            "lease",
+            "membership",
+            "mvcc",
+            "platform",
+            "raftpb",
+            "snap",
+            "usage",
+            "wal",
+        ],
     ),
     normal(
         "explain",

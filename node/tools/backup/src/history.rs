@@ -138,6 +138,6 @@ impl fmt::Display for Diverged {
                 write!(f, "revision {revision} differs from the stored one")?;
             }
         }
-        f.write_str(": the cluster has lost revisions, as in a rollback of its volumes or a recovery of its quorum")
+        f.write_str(": the cluster has lost revisions, as in a rollback of its volumes or with --force-new-cluster")
     }
 }

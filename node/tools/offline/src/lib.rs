@@ -8,16 +8,18 @@
 //!   recover ── command line, checks, output
 //!     ├── survey ── reads a disk: member ID, cluster ID, log, membership
 //!     ├── copy ──── copies the data directory before it is changed
-//!     └── membership::force_new_cluster ── the conf changes that recover appends to the log
+//!     ├── membership::force_new_cluster ── the conf changes that remove the other members
+//!     └── raise ─── applies the log, raises the revision, and appends those changes
 //! ```
 //!
 //! A survey writes nothing: it opens files for reading, and tests the lock of a running member
 //! without keeping it. `quorate explain` uses it too.
 //!
-//! The crate uses no network and does not interpret client requests.
+//! The crate uses no network.
 #![forbid(unsafe_code)]
 
 mod copy;
+mod raise;
 mod readonly;
 mod recover;
 mod set_owner;

@@ -5,7 +5,7 @@
 //!   show     the state of each disk, and what would be lost; without IDs the command ends here
 //!   check    the IDs match a disk, no process uses it, no other disk has more entries
 //!   copy     the whole data directory
-//!   write    append conf changes that remove all other members, and commit them
+//!   write    apply the log, raise the revision, and remove all other members
 //! ```
 //!
 //! The survivor's whole log is kept. A follower does not know whether its last entries are
@@ -15,23 +15,26 @@
 
 use std::fmt::Write as _;
 use std::io;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use membership::{MemberId, Uncommitted, force_new_cluster};
 use platform::{Disk, OpenMode, RealDisk};
+use usage::text::{escape, printable};
 use wal::Wal;
 
 use crate::copy::Copy;
-use crate::show;
 use crate::survey::{self, Paths, Survey, survey};
+use crate::{raise, set_owner, show};
 
 /// Recovers the data of one survivor after a permanent loss of the quorum
 ///
 /// Shows the data on each surviving disk, and what would be lost if it were recovered. With --member-id
-/// and --cluster-id, turns the disk of that member into a cluster of one, as --force-new-cluster does.
+/// and --cluster-id, turns the disk of that member into a cluster of one, and raises its revision.
 /// The members must be stopped. Specify all surviving disks: the one with the longest log loses least.
 #[derive(Debug, Args)]
 #[command(verbatim_doc_comment)]
@@ -56,7 +59,7 @@ pub(crate) struct Flags {
     /// may have been acknowledged
     #[arg(long)]
     drop_uncommitted: bool,
-    /// Recover although the disks form a quorum, or another disk has more entries
+    /// Recover although the disks form a quorum, another disk has more entries, or keys of the v2 API are lost
     #[arg(long)]
     accept_loss: bool,
 }
@@ -74,9 +77,17 @@ struct Options {
 
 pub(crate) fn main(flags: Flags) -> Result<()> {
     let options = Options::of(flags)?;
-    let seconds = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
+    let unix_time = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    recover(&disk, &options, seconds, &platform::free_bytes, &mut show)
+    // Errors have paths and names too.
+    let recovered = recover(&disk, &options, unix_time, &platform::free_bytes, &mut show)
+        .map_err(|error| anyhow::anyhow!(printable(&format!("{error:#}"))))?;
+    for dir in recovered.iter().flat_map(|paths| [paths.snap(), paths.wal()]) {
+        if let Err(error) = set_owner::return_files(&dir) {
+            show(&format!("give the files in {} to the member's user: {error}\n", shown(&dir)));
+        }
+    }
+    Ok(())
 }
 
 impl Options {
@@ -103,13 +114,14 @@ fn hexadecimal(text: &str) -> Result<u64, &'static str> {
     u64::from_str_radix(text, 16).map_err(|_| "expected up to 16 hexadecimal digits")
 }
 
+/// Returns the disk that was chosen, if one was.
 fn recover(
     disk: &Arc<dyn Disk>,
     options: &Options,
-    unix_seconds: u64,
+    unix_time: Duration,
     free: &dyn Fn(&Path) -> io::Result<u64>,
     show: &mut dyn FnMut(&str),
-) -> Result<()> {
+) -> Result<Option<Paths>> {
     let mut survivors = Vec::new();
     for paths in &options.paths {
         let found = survey(disk, paths)
@@ -122,7 +134,7 @@ fn recover(
             show(&consequences(survivor, &survivors, options.uncommitted));
         }
         show(&suggestion(&survivors, options.uncommitted));
-        return Ok(());
+        return Ok(None);
     };
     let found_ids = || {
         let ids = survivors.iter().map(|survivor| {
@@ -149,21 +161,21 @@ fn recover(
         "{}. Nothing was changed; to recover anyway, add --accept-loss",
         objections.join("; ")
     );
-    show(&write(disk, options, chosen, unix_seconds, free)?);
-    Ok(())
+    show(&write(disk, options, chosen, unix_time, free)?);
+    Ok(Some(chosen.paths.clone()))
 }
 
-/// Copies the data directory, then appends to its log.
+/// Copies the data directory, then changes it.
 fn write(
     disk: &Arc<dyn Disk>,
     options: &Options,
     chosen: &Survey,
-    unix_seconds: u64,
+    unix_time: Duration,
     free: &dyn Fn(&Path) -> io::Result<u64>,
 ) -> Result<String> {
     let paths = &chosen.paths;
     let database = paths.database();
-    // Kept until the end, so that no member starts on this disk in the meantime.
+    // Kept until the log is locked, so that no member starts on this disk in the meantime.
     let lock = disk
         .open(&database, OpenMode::ReadWrite)
         .with_context(|| format!("cannot open {}", database.display()))?;
@@ -199,12 +211,12 @@ fn write(
     let copy = Copy::of(disk, paths)?;
     let to = options.copy_to.clone().unwrap_or_else(|| {
         let mut name = paths.data_dir.as_os_str().to_owned();
-        name.push(format!(".before-recover-{unix_seconds}"));
+        name.push(format!(".before-recover-{}", unix_time.as_secs()));
         PathBuf::from(name)
     });
     copy.to(&to, free).context("nothing was changed")?;
 
-    let (mut wal, on_disk) = Wal::open(disk.clone(), &paths.wal(), now.snapshot.clone())
+    let (wal, on_disk) = Wal::open(disk.clone(), &paths.wal(), now.snapshot.clone())
         .context("cannot open the WAL for writing; nothing was changed")?;
     ensure!(
         on_disk.entries.len() == now.log.entries.len(),
@@ -212,22 +224,32 @@ fn write(
         paths.wal().display(),
         to.display()
     );
-    wal.save(Some(&alone.hard_state), &alone.forced)?;
-    wal.close()?;
     drop(lock);
+    let now_us = i64::try_from(unix_time.as_micros()).unwrap_or(i64::MAX);
+    let raised = raise::write(disk, &now, &alone, wal, now_us).with_context(|| {
+        format!(
+            "the recovery is not complete, so do not start the member; run the command again, or put back the copy in {}",
+            to.display()
+        )
+    })?;
 
     let mut text = String::new();
     let _ = writeln!(
         text,
         "copied     {} ({}) to {}",
-        paths.data_dir.display(),
+        shown(&paths.data_dir),
         size(copy.bytes),
-        to.display()
+        shown(&to)
     );
     let _ = writeln!(
         text,
         "recovered  member {} is the only member of cluster {:x}; its last entry is {}",
-        now.member, now.cluster, alone.hard_state.commit
+        now.member, now.cluster, raised.last_index
+    );
+    let _ = writeln!(
+        text,
+        "revision   continues at {}; earlier ones are compacted, so watchers read the keys again",
+        raised.revision
     );
     let _ = write!(
         text,
@@ -242,7 +264,7 @@ next
        etcdctl member promote ID
   4. When the cluster works, delete {}.
 ",
-        to.display()
+        shown(&to)
     );
     Ok(text)
 }
@@ -251,8 +273,8 @@ next
 fn describe(survivor: &Survey) -> String {
     let Survey { member, cluster, .. } = survivor;
     let mut text = String::new();
-    let _ = writeln!(text, "disk       {}", survivor.paths.data_dir.display());
-    let name = survivor.name_of(*member).unwrap_or("(no name)");
+    let _ = writeln!(text, "disk       {}", shown(&survivor.paths.data_dir));
+    let name = escape(survivor.name_of(*member).unwrap_or("(no name)").as_bytes());
     let _ = writeln!(text, "  member   {member} {name}, of cluster {cluster:x}");
     let _ = writeln!(
         text,
@@ -274,7 +296,7 @@ fn describe(survivor: &Survey) -> String {
             "  cluster  {} {} {}{}",
             other.id,
             if other.is_learner { "learner" } else { "voter" },
-            if other.name.is_empty() { "(not started)" } else { &other.name },
+            escape(survivor.name_of(other.id).unwrap_or("(not started)").as_bytes()),
             if other.id == *member { ", this disk" } else { "" }
         );
     }
@@ -396,6 +418,12 @@ fn objections(chosen: &Survey, survivors: &[Survey]) -> Vec<String> {
             ));
         }
     }
+    if chosen.has_v2_keys {
+        objections.push(format!(
+            "member {} has keys of the v2 API, which a recovery drops; etcd's --force-new-cluster keeps them",
+            chosen.member
+        ));
+    }
     objections
 }
 
@@ -415,10 +443,10 @@ fn suggestion(survivors: &[Survey], uncommitted: Uncommitted) -> String {
     }
     let dirs: Vec<String> = survivors
         .iter()
-        .map(|survivor| format!("--data-dir {}", survivor.paths.data_dir.display()))
+        .map(|survivor| format!("--data-dir {}", shell_word(&survivor.paths.data_dir)))
         .collect();
     let wal = survivors.iter().find_map(|survivor| survivor.paths.wal_dir.as_ref());
-    let wal = wal.map_or_else(String::new, |dir| format!(" --wal-dir {}", dir.display()));
+    let wal = wal.map_or_else(String::new, |dir| format!(" --wal-dir {}", shell_word(dir)));
     let drop = match uncommitted {
         Uncommitted::Keep => "",
         Uncommitted::Drop => " --drop-uncommitted",
@@ -431,6 +459,21 @@ fn suggestion(survivors: &[Survey], uncommitted: Uncommitted) -> String {
         best.cluster
     );
     text
+}
+
+/// A path as text that is safe in a terminal.
+fn shown(path: &Path) -> String {
+    escape(path.as_os_str().as_bytes())
+}
+
+/// A path as one word of a shell, which is also safe in a terminal.
+fn shell_word(path: &Path) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.,:/".contains(letter);
+    match path.to_str().filter(|text| printable(text) == *text) {
+        Some(text) if text.chars().all(is_plain) => text.to_owned(),
+        Some(text) => format!("'{}'", text.replace('\'', r"'\''")),
+        None => format!("$'{}'", shown(path).replace('\'', r"\x27")),
+    }
 }
 
 fn count(number: u64, one: &str, many: &str) -> String {
@@ -449,11 +492,14 @@ fn size(bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use api::etcdserverpb::{InternalRaftRequest, PutRequest};
     use backend::Backend;
     use membership::{Change, Membership, bootstrap_entries};
+    use platform::SeededRng;
+    use prost::Message as _;
     use raftpb::conf::decode_conf_change;
     use raftpb::{Entry, HardState};
-    use testplatform::MemDisk;
+    use testplatform::{Fault, FaultOperation, MemDisk};
     use wal::Metadata;
 
     use super::*;
@@ -470,6 +516,22 @@ mod tests {
         seed().member_by_name(name).expect("a, b or c").id
     }
 
+    /// An entry that puts its index as a key.
+    fn put(index: u64) -> Entry {
+        let put = PutRequest { key: index.to_string().into(), ..PutRequest::default() };
+        let request = InternalRaftRequest { put: Some(put), ..InternalRaftRequest::default() };
+        Entry { term: 1, index, data: request.encode_to_vec().into(), ..Entry::default() }
+    }
+
+    /// The number of keys, the revision and the last compaction, as a member finds them.
+    fn data(disk: &Arc<dyn Disk>, paths: &Paths) -> (u64, i64, i64) {
+        let (backend, mut writer, _) =
+            Backend::open(disk.clone(), &paths.database(), backend::Options::default())
+                .expect("a database");
+        let (store, _, _) = mvcc::Mvcc::open(backend, &mut writer).expect("valid records");
+        (store.keys() as u64, store.revision(), store.compact_revision())
+    }
+
     /// Creates the disk of a member with a number of log entries in term 1 and this commit index.
     fn disk_of(disk: &Arc<dyn Disk>, name: &str, entries: u64, committed: u64) -> Paths {
         let paths = Paths { data_dir: format!("/{name}").into(), wal_dir: None };
@@ -479,7 +541,7 @@ mod tests {
         let metadata = Metadata { node_id: local.0, cluster_id: cluster };
         let mut wal = Wal::create(disk.clone(), &paths.wal(), metadata).expect("a log");
         let mut log = bootstrap_entries(&seed());
-        log.extend((4..=entries).map(|index| Entry { term: 1, index, ..Entry::default() }));
+        log.extend((4..=entries).map(put));
         let state = HardState { term: 1, vote: 0, commit: committed };
         wal.save(Some(&state), &log).expect("saved");
         wal.close().expect("closed");
@@ -510,7 +572,9 @@ mod tests {
 
     fn run(disk: &Arc<dyn Disk>, options: &Options, free: u64) -> Result<String> {
         let mut output = String::new();
-        recover(disk, options, 7, &|_| Ok(free), &mut |text| output.push_str(text)).map(|()| output)
+        let time = Duration::from_secs(7);
+        recover(disk, options, time, &|_| Ok(free), &mut |text| output.push_str(text))?;
+        Ok(output)
     }
 
     fn error_text(disk: &Arc<dyn Disk>, options: &Options, free: u64) -> String {
@@ -538,8 +602,11 @@ mod tests {
             let output = run(&disk, &options, SPACE).expect("the IDs match");
             assert!(output.contains(text), "{output}");
             let after = survey(&disk, &paths).expect("a valid data directory");
-            // Followed by the removals of two members; all entries are committed.
-            assert_eq!((after.last_index(), after.committed()), (last + 2, last + 2));
+            // Followed by two empty entries and two removals; all entries are committed.
+            assert_eq!((after.last_index(), after.committed()), (last + 4, last + 4));
+            let (keys, revision, compacted) = data(&disk, &paths);
+            assert_eq!((keys, compacted), (last - 3, revision));
+            assert!(revision > 1_000_000_000 && after.revision == revision, "{revision}");
             assert_eq!(after.members.len(), 1);
             assert_eq!(after.members[0].id, id("a"));
             let copy = Paths { data_dir: "/a.before-recover-7".into(), wal_dir: None };
@@ -567,9 +634,55 @@ mod tests {
 
         run(&disk, &options_for(&[&paths], id("a")), SPACE).expect("the log has all entries");
         let after = survey(&disk, &paths).expect("a valid data directory");
-        assert_eq!(after.snapshot.index, 0);
-        assert_eq!(after.committed(), 11);
+        assert_eq!((after.snapshot.index, after.committed()), (10, 13));
         assert_eq!(after.members.len(), 1);
+    }
+
+    #[test]
+    fn a_recovery_that_a_power_failure_interrupts_is_completed_by_the_next_one() {
+        for uncommitted in [Uncommitted::Keep, Uncommitted::Drop] {
+            for after in 0.. {
+                let memory = MemDisk::new();
+                let disk: Arc<dyn Disk> = Arc::new(memory.clone());
+                let paths = disk_of(&disk, "a", 12, 7);
+                let mut options = Options { uncommitted, ..options_for(&[&paths], id("a")) };
+                let operation = FaultOperation::Sync;
+                memory.inject(Fault { operation, after, forever: true, os_error: 5 });
+                let is_complete = run(&disk, &options, SPACE).is_ok();
+                memory.clear_faults();
+
+                let disk: Arc<dyn Disk> = Arc::new(memory.crashed(&mut SeededRng::new(after)));
+                options.copy_to = Some("/second".into());
+                run(&disk, &options, SPACE).unwrap_or_else(|error| panic!("{after}: {error:#}"));
+                let (keys, revision, _) = data(&disk, &paths);
+                assert_eq!(keys, if uncommitted == Uncommitted::Keep { 9 } else { 4 }, "{after}");
+                assert!(revision > 1_000_000_000, "{after}: {revision}");
+                let found = survey(&disk, &paths).expect("a valid data directory");
+                assert!(found.members.len() == 1 && found.snapshot.index > 0, "{after}");
+                if is_complete {
+                    break;
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn names_and_paths_stay_text() {
+        let disk = memory();
+        let mut found = survey(&disk, &disk_of(&disk, "a", 3, 3)).expect("a valid data directory");
+        for member in &mut found.members {
+            member.name = "m\x1b[2J\n".to_owned();
+        }
+        for (path, word) in [
+            ("/a-1/b", "/a-1/b"),
+            ("a b;'$x\\", r"'a b;'\''$x\'"),
+            ("a'\x1b\\\n", r"$'a\x27\x1b\x5c\x0a'"),
+        ] {
+            found.paths = Paths { data_dir: path.into(), wal_dir: Some(path.into()) };
+            let text = describe(&found) + &suggestion(&[found.clone()], Uncommitted::Keep);
+            assert!(text.contains(&format!("--data-dir {word} --wal-dir {word} ")), "{text}");
+            assert!(text.contains(r"m\x1b[2J\x0a") && !text.contains('\x1b'), "{text}");
+        }
     }
 
     #[test]

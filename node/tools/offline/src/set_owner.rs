@@ -35,6 +35,19 @@ pub(crate) fn main(flags: Flags) -> Result<()> {
     Ok(())
 }
 
+/// Gives the files that root has created in a member's directory to the owner of that directory.
+pub(crate) fn return_files(dir: &Path) -> std::io::Result<()> {
+    let owner = fs::metadata(dir)?;
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let file = entry.metadata()?;
+        if owner.uid() != 0 && file.uid() == 0 && file.is_file() {
+            lchown(entry.path(), Some(owner.uid()), Some(owner.gid()))?;
+        }
+    }
+    Ok(())
+}
+
 /// Returns the entries of a directory, and nothing for other files.
 fn set_owner(path: &Path, user: u32, group: u32) -> std::io::Result<Vec<PathBuf>> {
     let file = fs::symlink_metadata(path)?;

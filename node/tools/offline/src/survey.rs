@@ -68,7 +68,11 @@ pub struct Survey {
     pub cluster_version: Option<String>,
     /// Raised alarms: the member, and `NOSPACE` or `CORRUPT`.
     pub alarms: Vec<(MemberId, String)>,
+    /// The file with the data: the database, or a received one that is not installed yet.
+    pub database: PathBuf,
     pub database_bytes: u64,
+    /// Whether clients have written keys through the v2 API, which the database does not have.
+    pub has_v2_keys: bool,
 }
 
 /// Why a data directory cannot be read.
@@ -225,10 +229,10 @@ pub(crate) fn read(
         entries: &log.entries,
         applied: applied.index,
     };
-    let membership = Membership::load(&view, cluster, member, usize::MAX)
+    let reconciled = Membership::load(&view, cluster, member, usize::MAX)
         .and_then(|stored| stored.reconcile(&view, &history))
-        .map_err(|error| Error::Membership(path.clone(), error))?
-        .membership;
+        .map_err(|error| Error::Membership(path.clone(), error))?;
+    let membership = reconciled.membership;
     let mut members = membership.members().map(|member| (member.id, member.clone())).collect();
     let mut removed = membership.removed().collect();
     let committed = log.hard_state.commit;
@@ -249,7 +253,9 @@ pub(crate) fn read(
         removed,
         cluster_version: membership.version().map(ToString::to_string),
         alarms: alarms(&view)?,
+        database: path,
         database_bytes: backend.size_bytes(),
+        has_v2_keys: reconciled.has_v2_keys,
     })
 }
 
@@ -307,10 +313,12 @@ fn revision(view: &View) -> Result<i64, backend::Error> {
             _ => high = middle,
         }
     }
-    let compacted = view
-        .get(Bucket::Meta, b"finishedCompactRev")?
-        .and_then(|value| value.first_chunk().map(|main| i64::from_be_bytes(*main)))
-        .unwrap_or(0);
+    let mut compacted = 0;
+    for key in [b"finishedCompactRev".as_slice(), b"scheduledCompactRev"] {
+        let value = view.get(Bucket::Meta, key)?;
+        let main = value.and_then(|value| value.first_chunk().copied());
+        compacted = compacted.max(main.map_or(0, i64::from_be_bytes));
+    }
     // An empty store has revision 1.
     Ok(i64::try_from(low).unwrap_or(i64::MAX).max(compacted).max(1))
 }

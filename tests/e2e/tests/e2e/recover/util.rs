@@ -1,10 +1,12 @@
 //! `quorate util recover` on the disks of real members.
 
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use testkit::{Cluster, Kind, Member, Spec, eventually, report_skipped_test};
 
-use crate::load::{Acknowledged, Load, assert_holds};
+use crate::load::{Acknowledged, Load};
 
 use super::{MISSING, copy_dir, facts, move_to, recover, stderr, stdout};
 
@@ -25,7 +27,7 @@ fn a_surviving_member_is_recovered_and_two_new_members_join() {
     }
     // The writers finish only after their timeouts, so a thread waits for them.
     let writers = std::thread::spawn(move || load.finish());
-    let (revision, written) = read(&cluster.members[survivor], 0);
+    let (revision, _) = read(&cluster.members[survivor]);
     let dir = cluster.members[survivor].data_dir.display().to_string();
 
     // The command rejects a data directory in use.
@@ -74,9 +76,12 @@ fn a_surviving_member_is_recovered_and_two_new_members_join() {
     // No client may write once the member runs again.
     writers.join().expect("the writers finish");
 
+    // The keys are those that a member gets from the whole log.
+    let original = cluster.members[survivor].data_dir.clone();
+    let replayed = read_after_replay(&mut cluster.members[survivor], Path::new(&copy));
+
     // etcd has the same state on this disk.
     let copied = cluster.dir().join("etcd");
-    let original = cluster.members[survivor].data_dir.clone();
     copy_dir(&original, &copied);
     let recovered = &mut cluster.members[survivor];
     move_to(recovered, &copied);
@@ -89,9 +94,12 @@ fn a_surviving_member_is_recovered_and_two_new_members_join() {
     recovered.start();
     assert_eq!(facts(recovered), by_etcd);
     assert_eq!(by_etcd.0.as_array().map(Vec::len), Some(1));
-    // Read at the revision from before. Later entries that were recovered may delete keys, as the
-    // writers do.
-    assert_holds(&read(recovered, revision).1, &written);
+    // A watcher has seen revisions that only the lost members had.
+    let watch = recovered.etcdctl().run(&["watch", "k", &format!("--rev={}", revision + 1000)]);
+    assert!(stderr(&watch).contains("compacted"), "{watch:?}");
+    let (raised, kept) = read(recovered);
+    assert!((revision + 1000..10_i64.pow(14)).contains(&raised), "{raised}");
+    assert_eq!(kept, replayed);
 
     // Grow the cluster to three members.
     for _ in 0..2 {
@@ -123,7 +131,7 @@ fn a_surviving_member_is_recovered_and_two_new_members_join() {
         let member = &cluster.members[index];
         // After a linearizable read the member has applied everything.
         member.etcdctl().ok(&["get", "k"]);
-        assert_holds(&read(member, revision).1, &written);
+        assert_eq!(read(member), (raised, kept.clone()));
     }
     cluster.members[survivor].etcdctl().ok(&["put", "after", "v"]);
 }
@@ -169,6 +177,24 @@ fn recovery_is_rejected_if_it_would_lose_more_than_necessary() {
     assert!(ok, "{text}");
 }
 
+/// Commits the whole log in `dir`, and reads the keys of the member when it has applied it.
+fn read_after_replay(member: &mut Member, dir: &Path) -> Acknowledged {
+    let disk = Arc::new(platform::RealDisk);
+    let wal_dir = dir.join("member/wal");
+    let start = wal::start_snapshot(&*disk, &wal_dir, |_| true).expect("a log");
+    let (mut wal, mut log) = wal::Wal::open(disk, &wal_dir, start.clone()).expect("a log");
+    log.hard_state.commit = log.entries.last().map_or(start.index, |entry| entry.index);
+    wal.save(Some(&log.hard_state), &[]).and_then(|_| wal.close()).expect("a write");
+    move_to(member, dir);
+    member.set_flag("force-new-cluster", "true");
+    member.start();
+    member.etcdctl().ok(&["get", "k"]);
+    let (_, keys) = read(member);
+    member.terminate();
+    member.set_flag("force-new-cluster", "false");
+    keys
+}
+
 /// The member ID and cluster ID of the proposed command.
 fn ids(text: &str) -> (String, String) {
     let word_after = |flag: &str| {
@@ -187,11 +213,9 @@ fn listing(dir: &str) -> String {
     stdout(&output)
 }
 
-/// Reads the keys of one member without its peers, at `revision` or, if that is 0, at the latest
-/// one. Also returns the latest revision.
-fn read(member: &Member, revision: i64) -> (i64, Acknowledged) {
-    let at = format!("--rev={revision}");
-    let json = member.etcdctl().json(&["get", "k", "--prefix", "--consistency=s", &at]);
+/// Reads the keys of one member without its peers. Also returns its revision.
+fn read(member: &Member) -> (i64, Acknowledged) {
+    let json = member.etcdctl().json(&["get", "k", "--prefix", "--consistency=s"]);
     let latest = json["header"]["revision"].as_i64().expect("a revision");
     let kvs = json["kvs"].as_array().expect("keys").iter().map(|kv| {
         let bytes = |name: &str| decode(kv[name].as_str().unwrap_or_default());
