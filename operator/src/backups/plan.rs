@@ -212,6 +212,13 @@ impl<'a> Observed<'a> {
             })
     }
 
+    /// Whether a change of users needs a backup now.
+    fn has_old_users(&self) -> bool {
+        let changed = self.archiver.and_then(|archiver| archiver.auth_change_time.as_ref());
+        let times = self.current().filter_map(|backup| Some(backup.snapshot()?.time.0));
+        schedule::is_due_for_users(changed.map(|time| time.0), times, self.now)
+    }
+
     /// Whether the archiver has begun a history after the newest backup.
     fn is_rolled_back(&self) -> bool {
         let newest = self.current().next().zip(self.archiver);
@@ -267,7 +274,7 @@ impl<'a> Observed<'a> {
         });
         match self.failed().or(lost_replacement) {
             Some(backup) => may_repeat(backup),
-            None => !self.has_base() && !self.is_archiver_starting(),
+            None => (!self.has_base() || self.has_old_users()) && !self.is_archiver_starting(),
         }
     }
 

@@ -28,6 +28,8 @@ pub(crate) struct Progress {
     /// The number of rollbacks that the archiver has found in its directory.
     #[serde(default)]
     pub(crate) history: u32,
+    /// When the archiver last found a change of users, roles or auth.
+    pub(crate) auth_change_time: Option<Time>,
 }
 
 /// The archiver's last check of the snapshots in its directory.

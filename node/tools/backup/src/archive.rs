@@ -37,6 +37,7 @@ use crate::history::{Diverged, History, Point};
 use crate::layout::{Directory, Gap, Head, Segment, Transaction, UNKNOWN_TTL};
 use crate::progress::Progress;
 use crate::store::{self, Store};
+use crate::users::{AuthChanges, AuthVersion};
 use crate::{head, one_line};
 
 /// A segment is written early when its events have this size.
@@ -243,7 +244,10 @@ impl<'a> Archiver<'a> {
             Some(state) => state,
             None => {
                 // The revisions after a gap need a new snapshot, so there is no use for older ones.
-                head = empty_archive(&mut member, codec)?;
+                let version = AuthVersion::of_member(&member)?;
+                head.auth_changes.record(version, head.time, Timestamp::now());
+                let empty = empty_archive(&mut member, codec)?;
+                head = Head { auth_changes: head.auth_changes, ..empty };
                 watch = Watch::start(&member, head.revision.saturating_add(1))?;
                 let state = member.state_at(head.revision)?.context(
                     "the cluster was compacted while its keys were read; let compactions keep the revisions of some minutes",
@@ -268,6 +272,7 @@ impl<'a> Archiver<'a> {
             after_us: self.head.time.as_microsecond(),
             ..Segment::default()
         };
+        let previous_time = self.head.time;
         let mut bytes = 0;
         let mut is_compacted = false;
         let mut last_response = due;
@@ -309,6 +314,10 @@ impl<'a> Archiver<'a> {
                 self.add(&mut segment, events, received)?;
             }
         }
+        // After the last event, so that it has every change from before the revisions.
+        let version = AuthVersion::of_member(&self.member)?;
+        segment.auth_version = Some(version.0);
+        self.head.auth_changes.record(version, previous_time, Timestamp::now());
         self.await_leases(&mut segment, 0)?;
         segment.ended_leases.sort_unstable();
         segment.until_us = self.head.time.as_microsecond();
@@ -392,6 +401,7 @@ fn empty_archive(member: &mut Member, codec: &Codec) -> Result<Head> {
         revision,
         time,
         key_id: codec.key_id(),
+        auth_changes: AuthChanges::starting_with(AuthVersion::of_member(member)?),
         ..Head::default()
     })
 }

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::codec::Codec;
 use crate::layout::{Directory, Head, Segment, new_attempt, read_unless_damaged};
 use crate::store::Store;
+use crate::users::AuthVersion;
 
 /// A bucket that keeps or locks old versions gets `head.json` only after this many intervals:
 /// 480 versions a day by default.
@@ -72,7 +73,11 @@ fn advance(store: &Store, head: &mut Head, key: &str, last: i64) {
         Ok(segment) if segment.cluster_id == head.cluster_id && ends_there(&segment) => {
             head.end_with(&store.codec, &segment);
             let time = Timestamp::from_microsecond(segment.until_us.max(segment.after_us));
-            head.time = time.map_or(head.time, |time| time.max(head.time));
+            let time = time.map_or(head.time, |time| time.max(head.time));
+            if let Some(version) = segment.auth_version {
+                head.auth_changes.record(AuthVersion(version), head.time, time);
+            }
+            head.time = time;
         }
         Ok(_) => eprintln!(
             "ignoring {key}, which has other revisions than its name, or is of another cluster"
@@ -140,6 +145,7 @@ impl Writer {
             now >= *time + pause
                 || (old.start_revision, old.pause_ms) != (head.start_revision, head.pause_ms)
                 || old.older_gaps != head.older_gaps
+                || old.auth_changes != head.auth_changes
         });
         self.postponed = (!is_due).then(|| head.clone());
         if !is_due {

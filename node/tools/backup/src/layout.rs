@@ -16,6 +16,7 @@ use crate::codec::{EXTENSIONS, hex};
 use crate::encryption::random;
 use crate::signed::NotAuthentic;
 use crate::store::Store;
+use crate::users::AuthChanges;
 
 const ATTEMPT_BYTES: usize = 4;
 
@@ -283,6 +284,8 @@ pub(crate) struct Head {
     /// The time until the next head, if that is more than one interval.
     #[serde(default)]
     pub(crate) pause_ms: u32,
+    #[serde(default)]
+    pub(crate) auth_changes: AuthChanges,
     /// Present if the encryption key authenticates this object.
     #[serde(skip_serializing)]
     pub(crate) mac: Option<String>,
@@ -327,6 +330,9 @@ pub(crate) struct Segment {
     /// The leases that have [`UNKNOWN_TTL`] because they had ended, in order.
     #[prost(int64, repeated, tag = "6")]
     pub(crate) ended_leases: Vec<i64>,
+    /// The version of auth after all of them; absent before format 3.
+    #[prost(uint64, optional, tag = "7")]
+    pub(crate) auth_version: Option<u64>,
 }
 
 impl Segment {

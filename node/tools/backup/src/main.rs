@@ -44,6 +44,7 @@ mod signed;
 mod snapshot;
 mod store;
 mod target;
+mod users;
 mod variables;
 
 use std::net::SocketAddr;

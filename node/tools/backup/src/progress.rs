@@ -81,8 +81,9 @@ impl Progress {
         let audit = state.audit.map(|(started, snapshot_time)| {
             json!({"ageSeconds": started.elapsed().as_secs(), "snapshotTime": snapshot_time})
         });
+        let auth_change = state.head.as_ref().and_then(|head| head.auth_changes.last_time());
         json!({"message": message, "archive": state.head, "lagSeconds": lag, "audit": audit,
-            "history": state.history})
+            "history": state.history, "authChangeTime": auth_change})
         .to_string()
     }
 }

@@ -20,6 +20,7 @@ use crate::layout::{Directory, Manifest, Segment, Segments, Transaction};
 use crate::leases::Leases;
 use crate::progress::Progress;
 use crate::store::Store;
+use crate::users::{AuthChanges, AuthVersion, outdated};
 
 /// A time is rejected if the result could lack a revision that was made more than this before it.
 pub(crate) const UNCERTAINTY_US_MAX: i64 = 10_000_000;
@@ -40,6 +41,8 @@ pub(crate) struct Replay {
     pub(crate) manifest: Manifest,
     /// The head, if the target depends on it.
     pub(crate) end: Option<Point>,
+    /// Those of that head. A revision needs only the versions in the segments.
+    pub(crate) auth_changes: AuthChanges,
     /// The replay ends at this revision, or earlier at `time`.
     pub(crate) last: i64,
     pub(crate) time: Option<Timestamp>,
@@ -48,13 +51,24 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    /// Returns the time at which the cluster had the resulting state.
+    /// Returns the time at which the cluster had the resulting state. Fails if it may have had other
+    /// users than the snapshot, which has the version `auth`; `None` accepts that.
     pub(crate) fn run(
         &self,
         store: &Store,
         database: &mut Database,
+        auth: Option<AuthVersion>,
         progress: &Progress,
     ) -> Result<Timestamp> {
+        // Users also change while no revision is made.
+        if let Some(auth) = auth
+            && let Some(later) = self.auth_changes.at(self.time.unwrap_or(Timestamp::MAX))
+            && auth.is_outdated_by(later)
+        {
+            let end = self.auth_changes.end_of(auth).filter(|end| *end >= self.manifest.time);
+            let until = end.map(|end| format!("a time up to {end}"));
+            return Err(outdated(until.as_deref().unwrap_or("the snapshot alone")));
+        }
         progress.step("applying archived revisions");
         let mut state_at = self.state_at;
         let first = database.mvcc.revision();
@@ -97,6 +111,11 @@ impl Replay {
                         advance(&mut state, transaction)?;
                     }
                     return leases.write(&mut database.writer).map(|()| state_at);
+                }
+                if let Some((auth, later)) = auth.zip(segment.auth_version)
+                    && auth.is_outdated_by(AuthVersion(later))
+                {
+                    return Err(outdated(&format!("revision {current}")));
                 }
                 let continues = database.apply(transaction.revision, &transaction.events)?;
                 ensure!(continues, foreign(transaction.revision));

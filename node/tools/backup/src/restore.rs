@@ -27,6 +27,7 @@ use crate::progress::Progress;
 use crate::snapshot;
 use crate::store::{self, Store};
 use crate::target::{self, Target};
+use crate::users::AuthVersion;
 
 /// The member's variable for `--wal-dir`. Its settings are often loaded for a restore.
 const WAL_DIR_VARIABLE: &str = "ETCD_WAL_DIR";
@@ -54,6 +55,10 @@ pub(crate) struct Flags {
     /// Apply all archived revisions
     #[arg(long, group = "target")]
     latest: bool,
+    /// Apply archived revisions although users, roles or auth have changed since the snapshot; access
+    /// that was revoked since then returns
+    #[arg(long)]
+    accept_old_users: bool,
     /// The data directory of the new member
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: PathBuf,
@@ -150,9 +155,13 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     let file = directory.prepare()?;
     directory.try_wal_dir()?;
     let mut database = snapshot::download(&store, &key, &sha256, &file, progress)?;
-    adapt_auth(&mut database.writer, flags)?;
+    let auth = AuthVersion::of_database(&database.writer)?;
+    if auth.is_enabled() {
+        adapt_auth(&mut database.writer, flags)?;
+    }
+    let required_auth = (!flags.accept_old_users).then_some(auth);
     let time = match replay {
-        Some(replay) => Some(replay.run(&store, &mut database, progress)?),
+        Some(replay) => Some(replay.run(&store, &mut database, required_auth, progress)?),
         None => snapshot_time(&store, &key),
     };
 
@@ -220,9 +229,6 @@ fn check_restored(
 }
 
 fn adapt_auth(writer: &mut Writer, flags: &Flags) -> Result<()> {
-    if writer.get(Bucket::Auth, b"authEnabled")?.as_deref() != Some(&[1]) {
-        return Ok(());
-    }
     ensure!(
         !flags.reject_auth,
         "auth is enabled in the snapshot, but not in the new cluster; create the cluster with TLS and auth"

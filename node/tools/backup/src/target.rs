@@ -65,6 +65,7 @@ pub(crate) fn plan(store: &Store, key: &str, target: Target) -> Result<Replay> {
     };
     Ok(Replay {
         end: head.as_ref().map(Point::from),
+        auth_changes: head.map(|head| head.auth_changes).unwrap_or_default(),
         directory: archive.directory,
         manifest: archive.manifest,
         last,

@@ -239,6 +239,10 @@ pub struct RestoreFrom {
     #[serde(default)]
     pub latest: bool,
 
+    /// If true, applies archived revisions although users, roles or auth have changed since the snapshot. Access that was revoked since then returns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accept_old_users: Option<bool>,
+
     /// ServiceAccount of the Pod that restores the data, for a workload identity. Default: that of the QuorateBackup, or else that of the members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]

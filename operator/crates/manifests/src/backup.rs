@@ -223,6 +223,7 @@ pub fn add_restore(
     command.optional_flag("revision", from.revision);
     command.optional_flag("time", from.time.as_ref());
     command.switch("latest", from.latest);
+    command.switch("accept-old-users", from.accept_old_users == Some(true));
     let has_auth = cluster.spec.auth.enabled;
     command.optional_flag("root-user", has_auth.then_some(OPERATOR_USER));
     command.switch("reject-auth", !has_auth);

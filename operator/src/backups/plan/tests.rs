@@ -195,6 +195,18 @@ fn the_archive_gets_a_snapshot_that_it_continues() {
 }
 
 #[test]
+fn a_change_of_users_starts_a_backup_but_at_most_four_in_an_hour() {
+    let backups = ["00:00 Completed", "00:05 Completed", "00:10 Completed", "00:15 Completed"];
+    for (count, changed, creates) in [(3, "00:09", false), (3, "00:20", true), (4, "00:20", false)]
+    {
+        let archiver = json!({"message": "", "lagSeconds": 0, "authChangeTime": at(changed),
+            "archive": {"startRevision": 1, "revision": 9, "time": at("00:30")}});
+        let found = planned(&hourly(json!({})), &backups[..count], archiver, "00:30");
+        assert_eq!(found.ends_with(" create"), creates, "{count} {changed}: {found}");
+    }
+}
+
+#[test]
 fn a_time_that_was_never_due_before_is_overdue() {
     for (spec, last) in [
         (json!({"schedule": "0 3 L * *"}), "2026-12-01T00:00:00Z"),

@@ -130,6 +130,53 @@ fn a_restore_succeeds_only_if_the_member_gets_its_data() {
 }
 
 #[test]
+fn a_restore_revives_no_access_that_was_revoked_before_its_target() {
+    for kind in [Kind::Quorate, Kind::Etcd] {
+        let Some(cluster) = start(kind) else { return };
+        let root = cluster.etcdctl().flag("--user", "root:password");
+        root.ok(&["user", "add", "root:password"]);
+        root.ok(&["user", "add", "former:password"]);
+        root.ok(&["auth", "enable"]);
+        let mut site = Site::new(&cluster);
+        site.set("ARCHIVE", "true");
+        site.variables.push(("ETCDCTL_USER".to_owned(), "root:password".to_owned()));
+        let service = site.service("a");
+        service.await_log("the backup is complete");
+        let first = format!("--backup={}", site.backups()[0]);
+        root.ok(&["put", "key", "known"]);
+        site.await_archive(2);
+        let time_of_head = || format!("--time={}", site.head()["time"].as_str().expect("a time"));
+        let before = time_of_head();
+
+        root.ok(&["user", "delete", "former"]);
+        service.await_log("because users, roles or auth have changed");
+        let idle = time_of_head();
+        root.ok(&["put", "key", "secret"]);
+        site.await_archive(3);
+        eventually("the second backup", DEADLINE, || {
+            (site.backups().len() > 1).then_some(()).ok_or_else(|| service.log.text())
+        });
+        drop(service);
+
+        let [name, _, peer_urls, _] = cluster.members[0].restore_flags("");
+        let data_dir = format!("--data-dir={}", site.path("restored").display());
+        let restore = ["restore", &name, &data_dir, &peer_urls];
+        for target in ["--latest", "--revision=3", &idle] {
+            site.fails(&[&restore[..], &[&first, target]].concat(), 1, "revoked access");
+        }
+        for (flags, revision) in [
+            (&[first.as_str(), &before][..], 2),
+            (&[&first, "--latest", "--accept-old-users"], 3),
+            (&["--latest"], 3),
+        ] {
+            let result = site.ok(&[&restore[..], flags].concat());
+            assert!(result.contains(&format!("\"revision\":{revision}")), "{flags:?}: {result}");
+            fs::remove_dir_all(site.path("restored")).unwrap();
+        }
+    }
+}
+
+#[test]
 fn a_backup_from_a_clock_that_is_behind_does_not_pass_for_an_earlier_state() {
     let Some(cluster) = start(Kind::Quorate) else { return };
     let mut site = Site::new(&cluster);

@@ -31,6 +31,11 @@ impl Rules {
         if head.is_some_and(|head| head.start_revision > newest.manifest.revision) {
             return Some("the archive does not continue the newest snapshot");
         }
+        let changed = head.and_then(|head| head.auth_changes.last_time());
+        let times = catalog.backups.iter().map(|backup| backup.manifest.time);
+        if schedule::is_due_for_users(changed, times, now) {
+            return Some("users, roles or auth have changed");
+        }
         let next = last_success(catalog, now).map_or(Some(now), |last| self.cron.next(last));
         next.filter(|next| *next <= now).map(|_| "it is due by the schedule")
     }
