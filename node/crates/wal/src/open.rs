@@ -47,7 +47,7 @@ use bytes::Bytes;
 use marks::mark;
 use platform::{Disk, DiskFile, OpenMode};
 use prost::Message;
-use raftpb::{Entry, HardState};
+use raftpb::{Entry, EntryType, HardState};
 
 use crate::decode::{Decoder, Segment, Step};
 use crate::error::Error;
@@ -110,7 +110,8 @@ pub fn valid_snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotRecord
 ///
 /// That is the newest record, which is not always the last one: etcd and earlier versions may write
 /// their own snapshot after they have received a newer one. An abandoned record is passed over only
-/// if its database is missing, because a start from it releases the earlier segments.
+/// if its database is missing, because a start from it releases the earlier segments. If the database
+/// is older than that, the member starts from an earlier record whose entries rebuild it.
 pub fn start_snapshot(
     disk: &dyn Disk,
     dir: &Path,
@@ -118,12 +119,35 @@ pub fn start_snapshot(
 ) -> Result<SnapshotRecord, Error> {
     let newest =
         |records: Vec<SnapshotRecord>| records.into_iter().max_by_key(|record| record.index);
-    let record = newest(valid_snapshots(disk, dir)?).unwrap_or_default();
+    let valid = valid_snapshots(disk, dir)?;
+    let record = newest(valid.clone()).unwrap_or_default();
     if has_database(record.index) {
         return Ok(record);
     }
     let earlier = newest(snapshots(disk, dir, Abandoned::Skip)?);
-    Ok(earlier.filter(|earlier| has_database(earlier.index)).unwrap_or(record))
+    if let Some(earlier) = earlier.filter(|earlier| has_database(earlier.index)) {
+        return Ok(earlier);
+    }
+    let (reached, passed): (Vec<_>, Vec<_>) =
+        valid.into_iter().partition(|record| has_database(record.index));
+    let rebuilds = |start: &SnapshotRecord| {
+        let log = read(disk, dir, start);
+        log.is_ok_and(|log| passed.iter().all(|later| leads_to(start, &log.entries, later)))
+    };
+    Ok(newest(reached).filter(rebuilds).unwrap_or(record))
+}
+
+/// Whether the entries after the snapshot `start` give the database of the snapshot `later`.
+///
+/// They do not if that was received, or made by a restore or a recovery: the log then has a gap or
+/// another term at its index. Only etcdutl writes entries up to a restored snapshot, which are the
+/// conf changes of a first start.
+fn leads_to(start: &SnapshotRecord, entries: &[Entry], later: &SnapshotRecord) -> bool {
+    let entries = &entries[..entries.partition_point(|entry| entry.index <= later.index)];
+    let is_normal = |entry: &Entry| entry.entry_type == i32::from(EntryType::EntryNormal);
+    later.index <= start.index
+        || entries.last().is_some_and(|last| (last.index, last.term) == (later.index, later.term))
+            && (start.index > 0 || entries.iter().any(is_normal))
 }
 
 /// What to do with the record of a received snapshot that never took effect: the process ended

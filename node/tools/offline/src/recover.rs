@@ -177,7 +177,7 @@ fn write(
     let database = paths.database();
     // Kept until the log is locked, so that no member starts on this disk in the meantime.
     let lock = disk
-        .open(&database, OpenMode::ReadWrite)
+        .open(&database, OpenMode::Create)
         .with_context(|| format!("cannot open {}", database.display()))?;
     ensure!(
         lock.try_lock_exclusive().with_context(|| format!("cannot lock {}", database.display()))?,
@@ -545,6 +545,10 @@ mod tests {
         let state = HardState { term: 1, vote: 0, commit: committed };
         wal.save(Some(&state), &log).expect("saved");
         wal.close().expect("closed");
+        // Each copy would read the 64 MB that are preallocated.
+        let segment = paths.wal().join("0000000000000000-0000000000000000.wal");
+        let segment = disk.open(&segment, OpenMode::ReadWrite).expect("a segment");
+        segment.set_len(1 << 16).and_then(|()| segment.sync_all()).expect("a shorter one");
 
         let options = backend::Options::default();
         let (backend, mut writer, mut committer) =
@@ -663,6 +667,29 @@ mod tests {
                     break;
                 }
             }
+        }
+    }
+
+    #[test]
+    fn a_complete_log_rebuilds_the_database_unless_it_has_a_recovery() {
+        for is_missing in [false, true] {
+            let disk = memory();
+            let paths = disk_of(&disk, "a", 9, 9);
+            let start = wal::SnapshotRecord::default();
+            let (mut wal, _) = Wal::open(disk.clone(), &paths.wal(), start).expect("a log");
+            let conf_state = Some(seed().conf_state().clone());
+            let record = wal::SnapshotRecord { index: 7, term: 1, conf_state };
+            wal.save_snapshot(&record).and_then(|()| wal.close()).expect("saved");
+            if is_missing {
+                disk.remove_file(&paths.database()).expect("the database exists");
+            }
+            run(&disk, &options_for(&[&paths], id("a")), SPACE).expect("the log has all entries");
+            assert_eq!(data(&disk, &paths).0, 6);
+
+            // A replay would end at the revision from before the recovery.
+            let copy = Path::new("/a.before-recover-7/member/snap/db");
+            disk.rename(copy, &paths.database()).expect("the copy");
+            survey(&disk, &paths).expect_err("the database is too old");
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use backend::{Applied, Backend, Bucket, View};
 use membership::{Change, History, Member, MemberId, Membership};
-use platform::Disk;
+use platform::{Disk, OpenMode};
 use prost::Message as _;
 use raftpb::conf::decode_conf_change;
 use raftpb::{ConfChangeType, Entry};
@@ -52,7 +52,7 @@ pub struct Survey {
     pub paths: Paths,
     pub member: MemberId,
     pub cluster: u64,
-    /// The valid snapshot record in the WAL with the highest index.
+    /// The snapshot record in the WAL from which the member would start.
     pub snapshot: SnapshotRecord,
     /// The log after `snapshot`.
     pub log: wal::Recovered,
@@ -186,16 +186,23 @@ pub(crate) fn read(
     let mut path = paths.database();
     // Its error is reported later, with the IDs from the log.
     let opened = open(&path);
+    let is_empty = match disk.open(&path, OpenMode::Read) {
+        Ok(file) => file.len().is_ok_and(|bytes| bytes == 0),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    };
     let has_database = |index| match &opened {
         Ok((backend, _, _)) => {
             index <= backend.committed_index() || snapshotter.may_have_database(index)
         }
-        Err(_) => true,
+        Err(_) => !is_empty || index == 0 || snapshotter.may_have_database(index),
     };
     let snapshot = wal::start_snapshot(&*disk, &wal_dir, has_database)?;
     let log = wal::read(&*disk, &wal_dir, &snapshot)?;
     let member = MemberId(log.metadata.node_id);
     let cluster = log.metadata.cluster_id;
+    if is_empty && snapshot.index == 0 {
+        return Ok(of_complete_log(paths, log));
+    }
     let held = |error| match error {
         backend::Error::Locked { .. } => {
             Error::Held { data_dir: paths.data_dir.clone(), member, cluster }
@@ -257,6 +264,31 @@ pub(crate) fn read(
         database_bytes: backend.size_bytes(),
         has_v2_keys: reconciled.has_v2_keys,
     })
+}
+
+/// The state of a member whose database is empty or missing, and follows from the log.
+fn of_complete_log(paths: &Paths, log: wal::Recovered) -> Survey {
+    let mut members = BTreeMap::new();
+    let mut removed = BTreeSet::new();
+    for entry in log.entries.iter().filter(|entry| entry.index <= log.hard_state.commit) {
+        change(entry, &mut members, &mut removed);
+    }
+    Survey {
+        paths: paths.clone(),
+        member: MemberId(log.metadata.node_id),
+        cluster: log.metadata.cluster_id,
+        snapshot: SnapshotRecord::default(),
+        log,
+        applied: Applied::default(),
+        revision: 1,
+        members: members.into_values().collect(),
+        removed,
+        cluster_version: None,
+        alarms: Vec::new(),
+        database: paths.database(),
+        database_bytes: 0,
+        has_v2_keys: false,
+    }
 }
 
 /// Applies a committed conf change that the database does not have yet. One that cannot be decoded

@@ -470,6 +470,44 @@ mod tests {
     }
 
     #[test]
+    fn a_complete_log_rebuilds_a_stale_empty_or_missing_database() {
+        let db = config().storage.database_path();
+        for (loss, snapshot, applied) in [("stale", 20, 25), ("empty", 0, 0), ("missing", 0, 0)] {
+            let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
+            let mut bootstrapped = new_member(&disk);
+            bootstrapped.wal.save(None, &entries(2..=60, 1)).expect("a write");
+            write_applied(bootstrapped.applier.writer(), 25);
+            bootstrapped.committer.commit().expect("a commit");
+            for index in [20, 40, 50] {
+                save_snapshot(&mut bootstrapped, index);
+            }
+            drop(bootstrapped);
+            if loss != "stale" {
+                disk.remove_file(&db).expect("the database exists");
+            }
+            if loss == "empty" {
+                disk.open(&db, platform::OpenMode::Create).expect("a file");
+            }
+            let recovered = restart(&disk).expect(loss).recovered;
+            assert_eq!((recovered.snapshot_index, recovered.applied), (snapshot, applied));
+            assert_eq!(recovered.entries.len() as u64, 60 - snapshot, "{loss}");
+        }
+    }
+
+    #[test]
+    fn the_data_that_etcdutl_has_restored_is_not_rebuilt_from_the_log() {
+        let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
+        let mut bootstrapped = new_member(&disk);
+        bootstrapped.wal.save(None, &entries(2..=60, 1)).expect("a write");
+        // As after a restore, the first snapshot has only the conf change.
+        for index in [1, 50] {
+            save_snapshot(&mut bootstrapped, index);
+        }
+        drop(bootstrapped);
+        assert_database_behind(&disk);
+    }
+
+    #[test]
     fn the_newest_snapshot_is_used_even_if_an_older_one_was_written_later() {
         let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
         let mut bootstrapped = new_member(&disk);

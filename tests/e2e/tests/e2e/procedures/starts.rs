@@ -60,7 +60,6 @@ fn a_missing_database_directory_is_rebuilt_from_a_complete_log() {
         let snap = world.nodes[1].member.data_dir.join("member/snap");
         std::fs::remove_dir_all(&snap).expect("the test's own directory");
         world.start_as(1, Quorate.with(&["--snapshot-count=2"]));
-        snap
     };
     remove_directory(&mut world);
     world.agree();
@@ -68,9 +67,10 @@ fn a_missing_database_directory_is_rebuilt_from_a_complete_log() {
         let log = world.nodes[1].member.log_text();
         log.contains("saved snapshot to disk").then_some(()).ok_or(log)
     });
-    let snap = remove_directory(&mut world);
-    let log = world.failure(1);
-    assert!(log.contains("quorate repair --force") && !snap.exists(), "{log}");
+    // The log still begins with the first entry.
+    remove_directory(&mut world);
+    world.write(1);
+    world.agree();
 }
 
 #[test]
