@@ -245,6 +245,9 @@ spec:
                   restoreFrom:
                     description: The backup with whose data the cluster starts. It cannot be added or changed later, but may be removed after the restore.
                     properties:
+                      acceptOldUsers:
+                        description: If true, applies archived revisions although users, roles or auth have changed since the snapshot. Access that was revoked since then returns.
+                        type: boolean
                       backupName:
                         description: Name of a QuorateBackup in this namespace. The cluster waits until it is completed.
                         maxLength: 253
