@@ -706,7 +706,8 @@ mod tests {
             ("a'\x1b\\\n", r"$'a\x27\x1b\x5c\x0a'"),
         ] {
             found.paths = Paths { data_dir: path.into(), wal_dir: Some(path.into()) };
-            let text = describe(&found) + &suggestion(&[found.clone()], Uncommitted::Keep);
+            let text =
+                describe(&found) + &suggestion(std::slice::from_ref(&found), Uncommitted::Keep);
             assert!(text.contains(&format!("--data-dir {word} --wal-dir {word} ")), "{text}");
             assert!(text.contains(r"m\x1b[2J\x0a") && !text.contains('\x1b'), "{text}");
         }
