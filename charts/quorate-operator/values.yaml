@@ -106,6 +106,7 @@ deletionPolicy:
   # A cluster-scoped ValidatingAdmissionPolicy that rejects the deletion of a QuorateCluster with
   # spec.deletionProtection in the watched namespaces. Without it only the operator's finalizer blocks the deletion,
   # and `kubectl delete --cascade=foreground` deletes members, which the operator has to create again.
+  # The policy also rejects such a deletion during a migration, when it could end the quorum of etcd.
   enabled: true
 
 metrics:

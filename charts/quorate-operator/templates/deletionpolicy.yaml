@@ -1,6 +1,7 @@
 {{- /*
 The operator's finalizer keeps a protected cluster, but not its dependents: the garbage collector deletes the Pods and
 members of an owner that is deleted in the foreground before the owner is gone. So the deletion itself is rejected.
+During a migration, those members are voters of the user's etcd, which the operator must remove before their Pods end.
 */}}
 {{- if .Values.deletionPolicy.enabled }}
 {{- $name := printf "%s-%s-deletion" .Release.Namespace (include "quorate-operator.fullname" .) }}
@@ -31,6 +32,14 @@ spec:
         "QuorateCluster " + oldObject.metadata.namespace + "/" + oldObject.metadata.name
         + " is protected against deletion: set spec.deletionProtection to false first"
       message: "the QuorateCluster is protected against deletion: set spec.deletionProtection to false first"
+      reason: Forbidden
+    - expression: >-
+        !has(request.options.propagationPolicy) || request.options.propagationPolicy != "Foreground"
+        || !has(oldObject.spec.migration)
+        || !(oldObject.?status.?migration.?record.?stage.orValue("") in ["Reversible", "Irreversible"])
+      message: >-
+        members of this QuorateCluster share a cluster with members of etcd, and a deletion in the foreground would stop
+        them before they have left it: delete it with --cascade=background
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1
