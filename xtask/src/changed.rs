@@ -22,6 +22,7 @@ const HIDDEN_USES: &[(&str, &[&str])] = &[
     ("local", &["quorate"]),
     ("manifests", &["quorate-operator", "rpc", "server"]),
     ("modelcheck", &["server", "workers"]),
+    ("quorate-backup", &["quorate"]),
     ("robustness", &["quorate"]),
     ("sim", &["quorate"]),
     ("x509", &["jwt", "tls"]),

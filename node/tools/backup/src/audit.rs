@@ -10,6 +10,7 @@ use anyhow::{Result, ensure};
 use jiff::Timestamp;
 
 use crate::history::History;
+use crate::inventory::Inventory;
 use crate::layout::{Directory, Gap, Head};
 use crate::progress::Progress;
 use crate::store::Store;
@@ -107,13 +108,14 @@ impl Audit {
 
 fn search(store: &Store, base: &Directory, own: &History, head: &Head) -> Result<Findings> {
     // The retention deletes a manifest before its segments, so in this order they never seem lost.
-    let segments = own.directory.segment_revisions(store)?;
+    let mut segments = own.directory.segment_revisions(store)?;
     let started = Instant::now();
     let mut complete = Vec::new();
     let mut snapshot_time = None;
     let mut last_history = 0;
     for history in History::all(store, base)? {
-        let manifests = history.directory.manifests(store)?.into_iter().flatten();
+        let inventory = Inventory::read(store, &history.directory)?;
+        let manifests = inventory.manifests(store)?.into_iter().flatten();
         for (manifest, _) in manifests.filter(|(_, is_complete)| *is_complete) {
             snapshot_time = snapshot_time.max(Some(manifest.time));
             complete.extend((history.number == own.number).then_some(manifest));
@@ -124,6 +126,11 @@ fn search(store: &Store, base: &Directory, own: &History, head: &Head) -> Result
     let mut older_gaps = Vec::new();
     let mut gap = None;
     if let Some((oldest, newest)) = revisions().min().zip(revisions().max()) {
+        // One listing does not show that a segment is lost.
+        if !gaps(segments.iter().cloned(), oldest, head.revision).is_empty() {
+            segments.extend(own.directory.segment_revisions(store)?);
+            segments.sort_by_key(|revisions| (*revisions.start(), *revisions.end()));
+        }
         older_gaps = gaps(segments, oldest, head.revision);
         let needs_snapshot = |gap: &mut Gap| gap.last_revision > newest.max(head.start_revision);
         gap = older_gaps.pop_if(needs_snapshot).map(|gap| Gap {

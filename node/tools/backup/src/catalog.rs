@@ -8,7 +8,7 @@
 //! Objects with other names, or of another cluster than their directory, are not in a catalog, and
 //! therefore never expire.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use jiff::Timestamp;
@@ -17,10 +17,11 @@ use jiff::tz::Offset;
 
 use crate::codec::hex;
 use crate::encryption::random;
-use crate::head;
 use crate::history::History;
-use crate::layout::{Directory, Head, Manifest, backup_of, read_unless_damaged};
-use crate::store::Store;
+use crate::inventory::Inventory;
+use crate::layout::{Directory, Head, Manifest, is_damaged};
+use crate::store::{Archived, Store, twice};
+use crate::{head, one_line};
 
 const NAME_FORMAT: &str = "scheduled-%Y%m%d-%H%M%S";
 
@@ -33,8 +34,23 @@ pub(crate) struct Catalog {
     pub(crate) backups: Vec<Backup>,
     /// The ends of the archives, by the number of each history.
     pub(crate) heads: BTreeMap<u32, Option<Head>>,
-    /// The names of the backups that have a snapshot but no manifest.
-    pub(crate) unverified: BTreeSet<String>,
+    /// The keys of the snapshots that have no manifest, with the times in their names; oldest first.
+    pub(crate) unverified: Vec<(Timestamp, String)>,
+    /// Newest first.
+    pub(crate) unreadable: Vec<Unreadable>,
+    pub(crate) cluster_id: String,
+}
+
+/// A backup whose manifest the store does not return. Its revision is unknown, so it neither expires
+/// nor replaces another.
+#[derive(Debug, Clone)]
+pub(crate) struct Unreadable {
+    pub(crate) name: String,
+    pub(crate) history: u32,
+    /// The time in its name.
+    pub(crate) time: Timestamp,
+    pub(crate) is_archived: bool,
+    pub(crate) cause: String,
 }
 
 #[derive(Debug)]
@@ -69,8 +85,8 @@ impl Catalog {
         for cluster_id in store.directories(base.as_str())?.iter().filter(|id| is_hex(id, 16)) {
             catalogs.push(Self::read(store, base, cluster_id, None)?);
         }
-        catalogs.retain(|catalog| !catalog.backups.is_empty());
-        catalogs.sort_by_key(|catalog| std::cmp::Reverse(catalog.backups[0].manifest.time));
+        catalogs.retain(|catalog| catalog.newest_time().is_some());
+        catalogs.sort_by_key(|catalog| std::cmp::Reverse(catalog.newest_time()));
         ensure!(
             !catalogs.is_empty(),
             "the directory {:?} has no backup of a schedule; check the store and the directory",
@@ -79,7 +95,8 @@ impl Catalog {
         Ok(catalogs)
     }
 
-    /// A manifest never changes, so those of an `earlier` catalog are not downloaded again.
+    /// A manifest never changes, so those of an `earlier` catalog are not requested again, also if
+    /// they were in an archive tier.
     pub(crate) fn read(
         store: &Store,
         base: &Directory,
@@ -89,29 +106,42 @@ impl Catalog {
         let known = earlier.iter().flat_map(|earlier| &earlier.backups);
         let known: BTreeMap<&str, &Backup> =
             known.map(|backup| (backup.name.as_str(), backup)).collect();
-        let mut catalog = Self::default();
+        let archived = earlier.iter().flat_map(|earlier| &earlier.unreadable);
+        let archived = archived.filter(|backup| backup.is_archived);
+        let archived: BTreeMap<&str, &Unreadable> =
+            archived.map(|backup| (backup.name.as_str(), backup)).collect();
+        let mut catalog = Self { cluster_id: cluster_id.to_owned(), ..Self::default() };
         for History { number, directory } in History::all(store, &base.child(cluster_id))? {
-            let sizes = store.list(&directory.snapshots(), |key, size| Some((key, size)))?;
-            let sizes: BTreeMap<String, u64> = sizes.into_iter().collect();
-            let prefix = format!("{}/", directory.snapshots());
-            let name_of = |key: &str| {
-                let name = backup_of(key.strip_prefix(&prefix)?)?;
-                time_in(name).map(|_| name.to_owned())
-            };
-            catalog.unverified.extend(sizes.keys().filter_map(|key| name_of(key)));
-            for key in sizes.keys().filter(|key| key.ends_with(".json")) {
-                let Some(name) = name_of(key) else { continue };
-                catalog.unverified.remove(&name);
-                let manifest = match known.get(name.as_str()) {
-                    Some(backup) => Some(backup.manifest.clone()),
-                    None => unless_foreign(read_unless_damaged(store, key, "delete it"))?,
+            let inventory = Inventory::read(store, &directory)?;
+            let unverified = inventory.unverified();
+            let with_time = |(name, key): (&str, &String)| Some((time_in(name)?, key.clone()));
+            catalog.unverified.extend(unverified.filter_map(with_time));
+            for key in inventory.manifest_keys() {
+                let Some(name) = inventory.backup_of(key) else { continue };
+                let Some(time) = time_in(name) else { continue };
+                if let Some(backup) = archived.get(name) {
+                    catalog.unreadable.push(Unreadable::clone(backup));
+                    continue;
+                }
+                let manifest = match known.get(name) {
+                    Some(backup) => Ok(Some(backup.manifest.clone())),
+                    None => unless_foreign(twice(|| store.get_signed(key))),
                 };
-                if let Some(manifest) = manifest.map(|manifest| directory.with_own_key(manifest))
-                    && manifest.cluster_id == cluster_id
-                    && name_of(&manifest.key).as_ref() == Some(&name)
-                {
-                    let is_lost = sizes.get(&manifest.key) != Some(&manifest.size_bytes);
-                    catalog.backups.push(Backup { name, history: number, manifest, is_lost });
+                match manifest {
+                    Ok(Some(manifest)) => {
+                        catalog.add(&inventory, name, number, directory.with_own_key(manifest))
+                    }
+                    Ok(None) => {}
+                    Err(error) if is_damaged(&error) => {
+                        eprintln!("ignoring a damaged object: {error:#}; delete it");
+                    }
+                    Err(error) => catalog.unreadable.push(Unreadable {
+                        name: name.to_owned(),
+                        history: number,
+                        time,
+                        is_archived: error.is::<Archived>(),
+                        cause: one_line(&error),
+                    }),
                 }
             }
             catalog.time = Timestamp::now();
@@ -120,7 +150,23 @@ impl Catalog {
         catalog.backups.sort_by_key(|backup| {
             std::cmp::Reverse((backup.history, backup.manifest.revision, backup.manifest.time))
         });
+        catalog.unverified.sort();
+        catalog.unreadable.sort_by_key(|backup| std::cmp::Reverse((backup.history, backup.time)));
         Ok(catalog)
+    }
+
+    fn add(&mut self, inventory: &Inventory<'_>, name: &str, history: u32, manifest: Manifest) {
+        if manifest.cluster_id == self.cluster_id
+            && inventory.backup_of(&manifest.key) == Some(name)
+        {
+            let is_lost = !inventory.is_complete(&manifest);
+            self.backups.push(Backup { name: name.to_owned(), history, manifest, is_lost });
+        }
+    }
+
+    fn newest_time(&self) -> Option<Timestamp> {
+        let readable = self.backups.first().map(|backup| backup.manifest.time);
+        readable.max(self.unreadable.first().map(|backup| backup.time))
     }
 
     /// Newest first.

@@ -29,17 +29,25 @@ pub(crate) fn run(flags: &Flags) -> Result<String> {
     let store = Store::open(&flags.store)?;
     let keys = flags.snapshot.iter().map(|(_, key)| key);
     let parents: BTreeSet<&str> = keys.filter_map(|key| Some(key.rsplit_once('/')?.0)).collect();
-    let mut sizes = BTreeMap::new();
+    let mut listed = BTreeMap::new();
     for parent in parents {
-        sizes.extend(store.list(parent, |key, size| Some((key, size)))?);
+        listed
+            .extend(store.scan(parent, |object| Some((object.location.to_string(), object.size)))?);
     }
-    let is_stored = |(size, key): &(u64, String)| {
-        let manifest = Directory::of_snapshot(key).map(|(at, attempt)| at.manifest(attempt));
-        sizes.get(key) == Some(size) && manifest.is_some_and(|key| sizes.contains_key(&key))
+    // The operator deletes a lost backup, so a listing is not enough to call it lost.
+    let size_of = |key: &str| match listed.get(key) {
+        Some(size) => anyhow::Ok(Some(*size)),
+        None => Ok(store.find(key)?.map(|object| object.size)),
     };
-    let positions = (0_usize..).zip(&flags.snapshot);
-    let lost: Vec<usize> = positions
-        .filter_map(|(position, snapshot)| (!is_stored(snapshot)).then_some(position))
-        .collect();
+    let mut lost = Vec::new();
+    for (position, (size, key)) in flags.snapshot.iter().enumerate() {
+        let is_stored = match Directory::of_snapshot(key) {
+            Some((directory, attempt)) => {
+                size_of(key)? == Some(*size) && size_of(&directory.manifest(attempt))?.is_some()
+            }
+            None => false,
+        };
+        lost.extend((!is_stored).then_some(position));
+    }
     Ok(json!({"lost": lost}).to_string())
 }

@@ -5,7 +5,7 @@
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::catalog::{Backup, Catalog};
+use crate::catalog::{Backup, Catalog, Unreadable};
 use crate::layout::Head;
 use crate::target::Target;
 
@@ -18,6 +18,10 @@ pub(crate) fn choose<'a>(
     target: Option<Target>,
 ) -> Result<&'a Backup> {
     if let Some(name) = name {
+        let mut unreadable = catalogs.iter().flat_map(|catalog| &catalog.unreadable);
+        if let Some(backup) = unreadable.find(|backup| backup.name == name) {
+            bail!("{}", backup.cause);
+        }
         let mut all = catalogs.iter().flat_map(|catalog| &catalog.backups);
         let found = all.find(|backup| backup.name == name);
         return found.with_context(|| format!("there is no backup {name:?}; see {LIST}"));
@@ -40,6 +44,27 @@ pub(crate) fn choose<'a>(
     }
     if candidates.iter().any(|(_, head)| !ends_before(*head)) {
         candidates.retain(|(_, head)| !ends_before(*head));
+    }
+    for catalog in catalogs {
+        // Whether a candidate is the right one, whatever the manifest of this backup contains.
+        let is_irrelevant = |other: &Unreadable| {
+            candidates.iter().any(|(backup, head)| {
+                let is_continued = backup.manifest.cluster_id == catalog.cluster_id
+                    && backup.history == other.history;
+                match target {
+                    Some(Target::Time(time)) if other.time > time || !ends_before(*head) => true,
+                    Some(Target::Revision(_) | Target::Latest) if head.is_some() => is_continued,
+                    _ => is_continued && backup.manifest.time >= other.time,
+                }
+            })
+        };
+        if let Some(other) = catalog.unreadable.iter().find(|other| !is_irrelevant(other)) {
+            bail!(
+                "{} may be the backup to restore: {}; or see {LIST}, and choose another with --backup",
+                other.name,
+                other.cause
+            );
+        }
     }
     match candidates[..] {
         [] => bail!("the store has no good backup from before that point; see {LIST}"),
@@ -87,6 +112,32 @@ mod tests {
         assert!(chosen(&one, Some(Target::Revision(9))).contains("no good backup"));
         one[0].backups[0].is_lost = true;
         assert_eq!(chosen(&one, Some(Target::Latest)), DAYS[0]);
+    }
+
+    #[test]
+    fn an_unreadable_backup_prevents_only_a_choice_that_may_depend_on_it() {
+        let with_unreadable = |history, time: &str| {
+            let mut catalog = archived(&[(0, 20, DAYS[1])], 30, DAYS[3]);
+            catalog.unreadable.push(Unreadable {
+                name: "cold".to_owned(),
+                history,
+                time: time.parse().unwrap(),
+                is_archived: true,
+                cause: "rehydrate it".to_owned(),
+            });
+            [catalog]
+        };
+        for (history, time, target, is_chosen) in [
+            (0, DAYS[0], None, true),
+            (0, DAYS[0], at(DAYS[2]), true),
+            (0, DAYS[0], at(DAYS[0]), false),
+            (0, DAYS[2], None, false),
+            (0, DAYS[2], Some(Target::Latest), true),
+            (1, DAYS[0], Some(Target::Latest), false),
+        ] {
+            let found = chosen(&with_unreadable(history, time), target);
+            assert!(found.contains(if is_chosen { DAYS[1] } else { "rehydrate it" }), "{found}");
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@ use clap::Args;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::history::History;
+use crate::inventory::Inventory;
 use crate::layout::{Directory, Head};
 use crate::store::{self, Store};
 
@@ -57,7 +58,9 @@ pub(crate) fn delete(
     let mut was_found = false;
     let mut count = 0;
     while let Some(History { directory, .. }) = histories.next() {
-        let (manifests, snapshots) = directory.attempts(store, name)?;
+        let inventory = Inventory::read(store, &directory)?;
+        let (manifests, snapshots) = inventory.attempts(name);
+        let has_others = inventory.manifest_keys().count() > manifests.len();
         was_found |= !manifests.is_empty() || !snapshots.is_empty();
         // A manifest goes first, because it promises a complete snapshot.
         store.delete(manifests)?;
@@ -66,7 +69,7 @@ pub(crate) fn delete(
         // Only the last history can have an archiver.
         let is_last = histories.len() == 0;
         let abandoned = || Ok(!is_last || abandoned && !has_archiver(store, &directory)?);
-        let unneeded = unneeded_revisions(store, &directory, abandoned)?;
+        let unneeded = unneeded_revisions(store, &directory, has_others, abandoned)?;
         count += unneeded.len();
         store.delete(unneeded)?;
     }
@@ -87,23 +90,29 @@ fn has_archiver(store: &Store, directory: &Directory) -> Result<bool> {
     Ok(false)
 }
 
+/// `has_others`: other backups remain.
 /// `abandoned` may wait for an archiver, so it is called only if the result depends on it.
 fn unneeded_revisions(
     store: &Store,
     directory: &Directory,
+    has_others: bool,
     abandoned: impl Fn() -> Result<bool>,
 ) -> Result<Vec<String>> {
     let head = directory.read_head(store)?;
     let is_old = |head: &Head| Timestamp::now().duration_since(head.time) > ABANDONED;
     // Without a head, an archiver continues after the last segment.
-    let is_decisive = head.is_none() || directory.newest_manifests(store)?.is_empty();
+    let is_decisive = head.is_none() || !has_others;
     let abandoned = head.as_ref().is_some_and(is_old) || is_decisive && abandoned()?;
     if head.is_none() && !abandoned {
         return Ok(Vec::new());
     }
     let segments = directory.segments(store)?.into_iter();
     // A snapshot of an unknown revision may need all segments.
-    let snapshots = directory.manifests(store)?.into_iter();
+    let inventory = Inventory::read(store, directory)?;
+    if inventory.has_recent_upload(Timestamp::now()) {
+        return Ok(Vec::new());
+    }
+    let snapshots = inventory.manifests(store)?.into_iter();
     let oldest =
         snapshots.map(|snapshot| snapshot.map_or(0, |(manifest, _)| manifest.revision)).min();
     Ok(match oldest {

@@ -21,7 +21,7 @@ const FRUITLESS_MAX: u32 = 3;
 pub(crate) struct Download<'a> {
     objects: &'a dyn ObjectStore,
     advisor: &'a Advisor,
-    meta: ObjectMeta,
+    pub(crate) meta: ObjectMeta,
     stream: BoxStream<'static, object_store::Result<Bytes>>,
     received: u64,
     rest: Bytes,

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::codec::Codec;
 use crate::layout::{Directory, Head, Segment, new_attempt, read_unless_damaged};
-use crate::store::Store;
+use crate::store::{Store, twice};
 use crate::users::AuthVersion;
 
 /// A bucket that keeps or locks old versions gets `head.json` only after this many intervals:
@@ -69,7 +69,7 @@ fn advance(store: &Store, head: &mut Head, key: &str, last: i64) {
     let ends_there = |segment: &Segment| {
         segment.transactions.last().map(|transaction| transaction.revision) == Some(last)
     };
-    match Segment::read(store, key) {
+    match twice(|| Segment::read(store, key)) {
         Ok(segment) if segment.cluster_id == head.cluster_id && ends_there(&segment) => {
             head.end_with(&store.codec, &segment);
             let time = Timestamp::from_microsecond(segment.until_us.max(segment.after_us));

@@ -14,8 +14,9 @@ use std::fmt;
 use anyhow::Result;
 
 use crate::codec::Codec;
+use crate::inventory::Inventory;
 use crate::layout::{Directory, Head, Manifest};
-use crate::store::Store;
+use crate::store::{Store, twice};
 
 const PREFIX: &str = "history-";
 
@@ -56,9 +57,10 @@ impl History {
 
     /// The snapshot with the highest revision. A damaged one must not stop later backups.
     pub(crate) fn last_snapshot(&self, store: &Store) -> Result<Option<Point>> {
-        let keys = self.directory.newest_manifests(store)?;
-        let read = |key: &String| store.get_signed::<Manifest>(key).ok().flatten();
-        let manifests = keys.iter().take(MANIFESTS_READ).filter_map(read);
+        let inventory = Inventory::read(store, &self.directory)?;
+        let read = |key: &String| twice(|| store.get_signed::<Manifest>(key)).ok().flatten();
+        let keys = inventory.newest_manifests().into_iter();
+        let manifests = keys.take(MANIFESTS_READ).filter_map(read);
         let last = manifests.max_by_key(|manifest| (manifest.revision, manifest.time));
         Ok(last.map(|manifest| Point {
             state: manifest.state.filter(|_| manifest.key_id == store.codec.key_id()),

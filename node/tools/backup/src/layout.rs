@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use api::mvccpb::Event;
 use bytes::Bytes;
 use jiff::Timestamp;
+use object_store::ObjectMeta;
 use prost::Message as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{EXTENSIONS, hex};
 use crate::encryption::random;
 use crate::signed::NotAuthentic;
-use crate::store::Store;
+use crate::store::{Archived, Store};
 use crate::users::AuthChanges;
 
 const ATTEMPT_BYTES: usize = 4;
@@ -43,10 +44,14 @@ fn belongs_to(backup: &str, file: &str) -> bool {
 
 /// The name of the backup, if a path below `snapshots/` is that of a snapshot or a manifest.
 pub(crate) fn backup_of(file: &str) -> Option<&str> {
+    Some(attempt_of(file)?.rsplit_once('.')?.0)
+}
+
+/// As [`backup_of`], with the suffix of the attempt.
+pub(crate) fn attempt_of(file: &str) -> Option<&str> {
     let of_snapshot = |extension: &&str| file.strip_suffix(extension)?.strip_suffix(".db.");
-    let attempt = file.strip_suffix(".json").or_else(|| EXTENSIONS.iter().find_map(of_snapshot));
-    let (name, suffix) = attempt?.rsplit_once('.')?;
-    (suffix.len() == 2 * ATTEMPT_BYTES).then_some(name)
+    let attempt = file.strip_suffix(".json").or_else(|| EXTENSIONS.iter().find_map(of_snapshot))?;
+    (attempt.rsplit_once('.')?.1.len() == 2 * ATTEMPT_BYTES).then_some(attempt)
 }
 
 /// The common prefix of the snapshots and revisions of one history of one cluster.
@@ -91,20 +96,6 @@ impl Directory {
         format!("{}/{attempt}.json", self.snapshots())
     }
 
-    /// The keys of the manifests and of the snapshots of all attempts to save a backup, in order.
-    pub(crate) fn attempts(
-        &self,
-        store: &Store,
-        backup: &str,
-    ) -> Result<(Vec<String>, Vec<String>)> {
-        let prefix = format!("{}/", self.snapshots());
-        let of_backup =
-            |key: String, _| belongs_to(backup, key.strip_prefix(&prefix)?).then_some(key);
-        let mut keys = store.list(&self.snapshots(), of_backup)?;
-        keys.sort();
-        Ok(keys.into_iter().partition(|key| key.ends_with(".json")))
-    }
-
     /// Deletes what killed uploads of a backup have left on a volume.
     pub(crate) fn delete_unfinished(&self, store: &Store, backup: &str) {
         store.delete_unfinished(&self.snapshots(), |file| belongs_to(backup, file));
@@ -140,28 +131,6 @@ impl Directory {
         read_unless_damaged(store, &self.head(), "the archiver writes a new one")
     }
 
-    /// The keys of the manifests, the last written one first.
-    pub(crate) fn newest_manifests(&self, store: &Store) -> Result<Vec<String>> {
-        let mut keys = store.list_newest_first(&self.snapshots())?;
-        keys.retain(|key| key.ends_with(".json"));
-        Ok(keys)
-    }
-
-    /// Each manifest, and whether its snapshot is stored with the right size; `None` if the manifest
-    /// is damaged or was just deleted.
-    pub(crate) fn manifests(&self, store: &Store) -> Result<Vec<Option<(Manifest, bool)>>> {
-        let objects = store.list(&self.snapshots(), |key, size| Some((key, size)))?;
-        let sizes: BTreeMap<String, u64> = objects.into_iter().collect();
-        let advice = "delete it, otherwise no revisions of the archive are deleted";
-        let with_state = |manifest: Manifest| {
-            let manifest = self.with_own_key(manifest);
-            let is_complete = sizes.get(&manifest.key) == Some(&manifest.size_bytes);
-            (manifest, is_complete)
-        };
-        let keys = sizes.keys().filter(|key| key.ends_with(".json"));
-        keys.map(|key| Ok(read_unless_damaged(store, key, advice)?.map(with_state))).collect()
-    }
-
     /// A manifest names the directory to which it was written, which may have been copied since.
     pub(crate) fn with_own_key(&self, manifest: Manifest) -> Manifest {
         let file = manifest.key.rsplit('/').next().unwrap_or_default();
@@ -185,8 +154,11 @@ impl Directory {
         store: &Store,
         of_key: impl Fn(String) -> T,
     ) -> Result<Vec<(RangeInclusive<i64>, T)>> {
-        let with_revisions = |key: String, _| Some((revisions_of(&key)?, of_key(key)));
-        let mut segments = store.list(&self.revisions(), with_revisions)?;
+        let with_revisions = |object: ObjectMeta| {
+            let key = String::from(object.location);
+            Some((revisions_of(&key)?, of_key(key)))
+        };
+        let mut segments = store.scan(&self.revisions(), with_revisions)?;
         segments.sort_by_key(|(revisions, _)| (*revisions.start(), *revisions.end()));
         Ok(segments)
     }
@@ -198,23 +170,29 @@ fn revisions_of(key: &str) -> Option<RangeInclusive<i64>> {
 }
 
 /// A damaged object counts as lost, so that it blocks neither the archiver nor deletions. No restore
-/// can use it either.
+/// can use it either. The same holds for one in an archive tier.
 pub(crate) fn read_unless_damaged<T: DeserializeOwned>(
     store: &Store,
     key: &str,
     advice: &str,
 ) -> Result<Option<T>> {
-    // Valid JSON with other fields may be that of a later version.
-    let is_damaged = |error: &serde_json::Error| error.is_syntax() || error.is_eof();
     match store.get_signed(key) {
-        Err(error)
-            if error.is::<NotAuthentic>() || error.downcast_ref().is_some_and(is_damaged) =>
-        {
+        Err(error) if is_damaged(&error) => {
             eprintln!("ignoring a damaged object: {error:#}; {advice}");
+            Ok(None)
+        }
+        Err(error) if error.is::<Archived>() => {
+            eprintln!("ignoring an object: {error:#}; {advice}");
             Ok(None)
         }
         result => result,
     }
+}
+
+/// Valid JSON with other fields is not damaged: it may be that of a later version.
+pub(crate) fn is_damaged(error: &anyhow::Error) -> bool {
+    let is_invalid = |error: &serde_json::Error| error.is_syntax() || error.is_eof();
+    error.is::<NotAuthentic>() || error.downcast_ref().is_some_and(is_invalid)
 }
 
 /// The description of a snapshot. It is written after the snapshot was verified.
@@ -243,6 +221,12 @@ pub(crate) struct Manifest {
     /// Present if the encryption key authenticates this object.
     #[serde(skip_serializing)]
     pub(crate) mac: Option<String>,
+}
+
+impl Manifest {
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.key.ends_with(".enc")
+    }
 }
 
 /// How a snapshot was verified, after it was downloaded again.

@@ -28,10 +28,13 @@ mod delete;
 mod download;
 mod encryption;
 #[cfg(test)]
+mod faults;
+#[cfg(test)]
 mod fuzz;
 mod head;
 mod history;
 mod http;
+mod inventory;
 mod layout;
 mod leases;
 mod list;

@@ -25,10 +25,11 @@ use replica::member::{self, Endpoints, Member};
 use crate::codec::{Hashing, hex};
 use crate::head;
 use crate::history::{Diverged, History, Point};
+use crate::inventory::Inventory;
 use crate::layout::{Directory, Manifest, Verification, new_attempt};
 use crate::progress::Progress;
 use crate::snapshot::{self, WrongObject};
-use crate::store::{self, Store};
+use crate::store::{self, Store, twice};
 
 /// Attempts to receive a snapshot. A restart of the member makes one fail.
 const ATTEMPTS: usize = 4;
@@ -72,7 +73,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     }
     let mut history = History::last(&store, &flags.directory)?;
     // A damaged archive must not prevent snapshots.
-    let head = head::read(&store, &history.directory).unwrap_or_default();
+    let head = twice(|| head::read(&store, &history.directory)).unwrap_or_default();
     head.iter().try_for_each(|head| head.check_key(&store))?;
     let ends = [history.last_snapshot(&store)?, head.as_ref().map(Point::from)];
     let scratch =
@@ -121,7 +122,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
         }),
     };
     // Another attempt may have completed meanwhile, and a backup has only one snapshot.
-    let other = saved(&store, flags).unwrap_or_default();
+    let other = twice(|| saved(&store, flags)).unwrap_or_default();
     if (verified.is_err() || other.is_some())
         && let Err(error) = store.delete([key.clone()])
     {
@@ -150,12 +151,15 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     Ok(serde_json::to_string(&manifest)?)
 }
 
-/// The manifest of a completed attempt.
+/// The manifest of a completed attempt whose snapshot the store still has.
 fn saved(store: &Store, flags: &Flags) -> Result<Option<Manifest>> {
     for history in History::all(store, &flags.directory)? {
-        let (manifests, _) = history.directory.attempts(store, &flags.name)?;
-        if let Some(key) = manifests.first() {
-            return store.get_signed(key);
+        let inventory = Inventory::read(store, &history.directory)?;
+        for key in inventory.attempts(&flags.name).0 {
+            let manifest = store.get_signed(&key)?;
+            if manifest.as_ref().is_some_and(|manifest| inventory.is_complete(manifest)) {
+                return Ok(manifest);
+            }
         }
     }
     Ok(None)

@@ -5,7 +5,9 @@ mod azure;
 mod gcs;
 mod location;
 mod s3;
+mod volume;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -17,7 +19,6 @@ use bytes::Bytes;
 use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
-use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{
     BackoffConfig, Certificate, ClientOptions, Error, MultipartUpload, ObjectMeta, ObjectStore,
@@ -27,6 +28,7 @@ use replica::wait;
 use serde::de::DeserializeOwned;
 
 use self::location::Location;
+use self::volume::Volume;
 use crate::advice::{Advisor, Provider, read_secret};
 use crate::codec::Codec;
 use crate::download::Download;
@@ -49,6 +51,22 @@ const JSON_BYTES_MAX: u64 = 64 << 10;
 /// Keys that are deleted together: one batch of Azure. The library would send twenty batches at
 /// once, which invites throttling.
 const DELETED_AT_ONCE: usize = 256;
+
+/// A listing whose gaps would cause a deletion or a wrong choice is made this often. Gateways and
+/// file systems of the network have returned incomplete ones without an error.
+const LISTINGS: usize = 2;
+
+/// The error for an object that is in an archive tier, and must be brought back before it is read.
+#[derive(Debug)]
+pub(crate) struct Archived(String);
+
+impl std::error::Error for Archived {}
+
+impl std::fmt::Display for Archived {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
 
 #[derive(Debug, Args)]
 #[group(id = "store_flags")]
@@ -119,7 +137,7 @@ impl Flags {
 pub(crate) struct Store {
     objects: Box<dyn ObjectStore>,
     /// Set if the store is a directory.
-    root: Option<PathBuf>,
+    volume: Option<Volume>,
     /// Set if the store is a bucket of S3.
     builder: Option<AmazonS3Builder>,
     /// The client for uploads, once the bucket has demanded checksums, as Object Lock does. They are
@@ -142,7 +160,7 @@ impl Store {
     fn connect(flags: &Flags, codec: Codec) -> Result<Self> {
         let mut advisor =
             Advisor { endpoint: flags.endpoint().unwrap_or_default(), ..Advisor::default() };
-        let mut root = None;
+        let mut volume = None;
         let mut builder = None;
         let objects: Box<dyn ObjectStore> = match Location::parse(&flags.store)? {
             Location::S3 { bucket } => {
@@ -161,14 +179,13 @@ impl Store {
                 advisor.bucket = bucket.to_owned();
                 Box::new(gcs::open(flags, bucket)?)
             }
-            Location::Directory(path) => {
-                root = Some(PathBuf::from(path));
-                Box::new(LocalFileSystem::new_with_prefix(path)?.with_fsync(true))
-            }
+            Location::Directory(path) => Box::new(volume.insert(Volume::open(path)?).clone()),
         };
+        #[cfg(test)]
+        let objects = crate::faults::replace(objects);
         Ok(Self {
             objects,
-            root,
+            volume,
             builder,
             with_checksums: OnceLock::new(),
             has_returned_version: AtomicBool::new(false),
@@ -176,6 +193,11 @@ impl Store {
             advisor,
             codec,
         })
+    }
+
+    /// Whether the store is a directory that has been removed or unmounted since it was opened.
+    pub(crate) fn is_away(&self) -> bool {
+        self.volume.as_ref().is_some_and(|volume| volume.hold().is_err())
     }
 
     /// Whether the writes so far have shown that the store keeps the objects that are replaced.
@@ -221,8 +243,17 @@ impl Store {
         match wait(self.objects.get(&Path::parse(key)?)) {
             Ok(found) => Ok(Some(Download::new(self.objects.as_ref(), &self.advisor, found))),
             Err(error) if is_absent(&error) => Ok(None),
+            Err(error) if is_archived(&error) => {
+                Err(Archived(self.failed("read", key)(error).to_string()).into())
+            }
             Err(error) => Err(self.failed("read", key)(error)),
         }
+    }
+
+    /// Requests an object by its key. The response to HEAD would not tell a missing object from a
+    /// missing bucket.
+    pub(crate) fn find(&self, key: &str) -> Result<Option<ObjectMeta>> {
+        Ok(self.get(key)?.map(|object| object.meta))
     }
 
     /// Opens a snapshot, which must exist.
@@ -241,45 +272,51 @@ impl Store {
         parsed.with_context(|| format!("cannot read {key}"))
     }
 
-    /// The results of `select` for the keys and sizes of the objects in a directory.
-    pub(crate) fn list<T>(
+    /// The objects in a directory, by their keys, that are in any of [`LISTINGS`] listings.
+    pub(crate) fn list(&self, directory: &str) -> Result<BTreeMap<String, ObjectMeta>> {
+        let mut objects = BTreeMap::new();
+        for _ in 0..LISTINGS {
+            let with_key = |object: ObjectMeta| Some((object.location.to_string(), object));
+            objects.extend(self.scan(directory, with_key)?);
+        }
+        Ok(objects)
+    }
+
+    /// The results of `select` for the objects of one listing, for a large directory.
+    pub(crate) fn scan<T>(
         &self,
         directory: &str,
-        select: impl Fn(String, u64) -> Option<T>,
+        select: impl Fn(ObjectMeta) -> Option<T>,
     ) -> Result<Vec<T>> {
         let objects = self.objects.list(Some(&Path::parse(directory)?));
-        let selected = objects.try_filter_map(|object| {
-            futures::future::ok(select(object.location.into(), object.size))
-        });
+        let selected = objects.try_filter_map(|object| futures::future::ok(select(object)));
         wait(selected.try_collect()).map_err(self.failed("list", directory))
     }
 
-    /// The keys in a directory that sort after `offset`.
+    /// The keys in a directory that sort after `offset`. The caller expects at least one.
     pub(crate) fn list_after(&self, directory: &str, offset: &str) -> Result<Vec<String>> {
         let path = Path::parse(directory)?;
         let offset = Path::parse(offset)?;
-        let objects = self.objects.list_with_offset(Some(&path), &offset);
         // Azure's emulator ignores the offset.
-        let objects = objects.try_filter(|object| futures::future::ready(object.location > offset));
-        let keys = objects.map_ok(|object| String::from(object.location));
-        wait(keys.try_collect()).map_err(self.failed("list", directory))
+        let select =
+            |object: ObjectMeta| (object.location > offset).then(|| String::from(object.location));
+        let objects = self.objects.list_with_offset(Some(&path), &offset);
+        let keys = objects.try_filter_map(|object| futures::future::ok(select(object)));
+        let keys: Vec<String> = wait(keys.try_collect()).map_err(self.failed("list", directory))?;
+        // With an offset, OneLake returns nothing.
+        if keys.is_empty() { self.scan(directory, select) } else { Ok(keys) }
     }
 
-    pub(crate) fn list_newest_first(&self, directory: &str) -> Result<Vec<String>> {
-        let objects = self.objects.list(Some(&Path::parse(directory)?));
-        let mut objects: Vec<ObjectMeta> =
-            wait(objects.try_collect()).map_err(self.failed("list", directory))?;
-        objects.sort_by_key(|object| std::cmp::Reverse(object.last_modified));
-        Ok(objects.into_iter().map(|object| object.location.into()).collect())
-    }
-
-    /// The names of the directories in a directory.
-    pub(crate) fn directories(&self, directory: &str) -> Result<Vec<String>> {
+    /// The names of the directories in a directory that are in any of [`LISTINGS`] listings.
+    pub(crate) fn directories(&self, directory: &str) -> Result<BTreeSet<String>> {
         let path = Path::parse(directory)?;
-        let listed = wait(self.objects.list_with_delimiter(Some(&path)));
-        let paths = listed.map_err(self.failed("list", directory))?.common_prefixes;
-        let names = paths.iter().filter_map(Path::filename);
-        Ok(names.map(str::to_owned).collect())
+        let mut names = BTreeSet::new();
+        for _ in 0..LISTINGS {
+            let listed = wait(self.objects.list_with_delimiter(Some(&path)));
+            let paths = listed.map_err(self.failed("list", directory))?.common_prefixes;
+            names.extend(paths.iter().filter_map(Path::filename).map(str::to_owned));
+        }
+        Ok(names)
     }
 
     /// Deletes those of the objects that exist.
@@ -322,8 +359,8 @@ impl Store {
     /// Deletes the temporary files, `NAME#NUMBER`, that killed uploads of the selected names have
     /// left in a directory. In a bucket that is the task of a lifecycle rule; Azure does it unasked.
     pub(crate) fn delete_unfinished(&self, directory: &str, select: impl Fn(&str) -> bool) {
-        let Some(root) = &self.root else { return };
-        let entries = std::fs::read_dir(root.join(directory));
+        let Some(volume) = &self.volume else { return };
+        let entries = std::fs::read_dir(volume.root.join(directory));
         for entry in entries.into_iter().flatten().flatten() {
             if let Some((name, _)) = entry.file_name().to_string_lossy().rsplit_once('#')
                 && select(name)
@@ -340,6 +377,12 @@ impl Store {
             anyhow!("cannot {verb} {key}: {text}")
         }
     }
+}
+
+/// Repeats a read once, for a caller that goes on without an unreadable object. Nothing else repeats
+/// the operations on a directory, and one error does not show that an object is unreadable.
+pub(crate) fn twice<T>(read: impl Fn() -> Result<T>) -> Result<T> {
+    read().or_else(|error| if error.is::<Archived>() { Err(error) } else { read() })
 }
 
 /// The value of a variable, unless it is empty. A Secret that was created from a file often ends
@@ -432,6 +475,13 @@ fn demands_checksum(error: &Error) -> bool {
     let text = error.to_string().to_lowercase();
     let parts = ["content-md5", "contentmd5", "x-amz-checksum", "object lock"];
     text.contains("400 bad request") && parts.iter().any(|part| text.contains(part))
+}
+
+fn is_archived(error: &Error) -> bool {
+    let text = error.to_string();
+    ["BlobArchived", "BlobBeingRehydrated", "InvalidObjectState"]
+        .iter()
+        .any(|code| text.contains(&format!("<Code>{code}</Code>")))
 }
 
 /// The status 404 may also mean that the bucket, the container or the user does not exist.

@@ -5,6 +5,7 @@ use jiff::Timestamp;
 
 use crate::head;
 use crate::history::Point;
+use crate::inventory::Inventory;
 use crate::layout::{Directory, Head, Manifest, Segment};
 use crate::replay::{Replay, UNCERTAINTY_US_MAX, check_cluster};
 use crate::signed::NotAuthentic;
@@ -161,7 +162,8 @@ format!("{NO_ARCHIVE} ({lost})")
 
     /// If the store cannot be read, there may be one.
     fn has_backup(&self, is_suitable: impl Fn(&Manifest) -> bool) -> bool {
-        let manifests = self.directory.manifests(self.store).ok();
+        let inventory = Inventory::read(self.store, &self.directory);
+        let manifests = inventory.and_then(|inventory| inventory.manifests(self.store)).ok();
         manifests.is_none_or(|all| {
             let mut all = all.iter().flatten();
             all.any(|(manifest, is_complete)| *is_complete && is_suitable(manifest))

@@ -3,21 +3,18 @@
 //! No good backup is deleted at any other time, so a backup that was just verified always remains.
 
 use anyhow::{Context as _, Result, ensure};
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 
 use super::flags::Flags;
 use super::plan::Rules;
 use crate::catalog::{self, Catalog};
 use crate::delete::delete;
 use crate::history::History;
+use crate::inventory::UNVERIFIED_AGE_MAX;
 use crate::layout::{Directory, backup_of};
 use crate::progress::Progress;
 use crate::store::Store;
 use crate::{one_line, save};
-
-/// An upload without a manifest is deleted after this time. Until then, another machine may still
-/// be verifying it.
-const UNVERIFIED_AGE_MAX: SignedDuration = SignedDuration::from_hours(24);
 
 pub(super) fn run(
     flags: Flags,
@@ -83,13 +80,17 @@ fn delete_unverified(
     progress: &Progress,
 ) -> Result<()> {
     let now = Timestamp::now();
-    let is_left = |name: &str| {
-        catalog::time_in(name).is_some_and(|time| now.duration_since(time) > UNVERIFIED_AGE_MAX)
-    };
-    for name in catalog.unverified.iter().filter(|name| is_left(name)) {
-        progress.step(format!("deleting {name}"));
-        delete(store, directory, name, false)?;
+    let is_old = |time: Timestamp| now.duration_since(time) > UNVERIFIED_AGE_MAX;
+    let mut uploads = catalog.unverified.clone();
+    // Without a good backup, the last upload may be the only copy of the data.
+    if catalog.good().next().is_none() {
+        uploads.pop();
     }
+    for (_, key) in uploads.into_iter().filter(|(time, _)| is_old(*time)) {
+        progress.step(format!("deleting {key}, which has no manifest"));
+        store.delete([key])?;
+    }
+    let is_left = |name: &str| catalog::time_in(name).is_some_and(is_old);
     for history in History::all(store, directory)? {
         let snapshots = history.directory.snapshots();
         store.delete_unfinished(&snapshots, |file| backup_of(file).is_some_and(is_left));

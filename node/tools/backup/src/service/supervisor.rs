@@ -62,8 +62,10 @@ pub(super) fn run(flags: &Flags, rules: &Rules, listen: Option<SocketAddr>) -> R
         if let Err(error) = result {
             service.log.step(format!("error: {}", variables::with_their_names(one_line(&error))));
             std::thread::sleep(flags.interval() * SHORT_PERIOD);
-            // The file of the credentials may have been replaced.
-            if let Ok(store) = Store::open(&flags.store) {
+            // The file of the credentials may have been replaced. An empty mount point is no new store.
+            if !service.store.is_away()
+                && let Ok(store) = Store::open(&flags.store)
+            {
                 service.store = store;
             }
         }
@@ -166,7 +168,11 @@ impl Service<'_> {
 
     fn read_catalog(&self, cluster: &mut Cluster) -> Result<()> {
         let base = &self.flags.directory;
-        cluster.catalog = Catalog::read(&self.store, base, &cluster.id, Some(&cluster.catalog))?;
+        // An expired backup stays if its manifest has moved to an archive tier since it was read.
+        let is_in_doubt = cluster.failed.is_some()
+            && !self.rules.expired(&cluster.catalog, Timestamp::now()).is_empty();
+        let earlier = (!is_in_doubt).then_some(&cluster.catalog);
+        cluster.catalog = Catalog::read(&self.store, base, &cluster.id, earlier)?;
         // A backup of any machine has succeeded only if its retention has run too.
         let now = Timestamp::now();
         let is_settled = self.rules.due(&cluster.catalog, now).is_none()
