@@ -10,8 +10,8 @@ from support import WORKSPACE, eventually, image, manual, released, run
 
 PAGE = "backup"
 CREDENTIALS = "AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY='a $ecret'"
-WITH_SETTINGS = "set -a; . /etc/quorate/backup.conf\n"
-LIST = WITH_SETTINGS + "quorate-backup list"
+WITH_SETTINGS = "export $(grep ^ETCDCTL_ /etc/quorate/backup.conf)\n"
+LIST = "quorate-backup list"
 PID = "systemctl show --value --property MainPID quorate-backup"
 KUBEADM_MANIFEST = "tests/kubetest/tests/kube/kubeadm/node-1.yaml"
 
@@ -69,7 +69,7 @@ class Backups(unittest.TestCase):
         add = manual("Add the other members", PAGE)
         with self.assertRaisesRegex(AssertionError, "start the member as usual"):
             others[0].run(add)
-        others[0].run(add.splitlines()[1])
+        others[0].run(add.splitlines()[-1])
         for machine in others:
             machine.run(add)
         self.assertEqual(others[1].run(WITH_SETTINGS + "etcdctl get key"), "key\nkept")

@@ -24,6 +24,7 @@ mod catalog;
 mod check;
 mod choice;
 mod codec;
+mod config_file;
 mod delete;
 mod download;
 mod encryption;
@@ -69,6 +70,9 @@ const TERMINATED: i32 = 143;
 struct Flags {
     #[command(subcommand)]
     command: Command,
+    /// Read settings from this file of lines NAME=VALUE [default: /etc/quorate/backup.conf, unless a flag or a variable names the store]
+    #[arg(long, global = true, value_name = "FILE")]
+    config_file: Option<PathBuf>,
     /// Serve the progress as JSON over HTTP at this address; for schedule, the metrics
     #[arg(long, global = true, value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
@@ -99,8 +103,10 @@ enum Command {
 
 #[expect(clippy::print_stdout, reason = "the output of the command")]
 fn main() -> ExitCode {
-    let arguments = std::env::args_os().collect();
-    let arguments = variables::insert(&Flags::command(), arguments, std::env::vars_os());
+    let program = Flags::command();
+    let arguments: Vec<_> = std::env::args_os().collect();
+    config_file::load(&program, &arguments).unwrap_or_else(|error| error.exit());
+    let arguments = variables::insert(&program, arguments, std::env::vars_os());
     let flags = Flags::parse_from(arguments.unwrap_or_else(|error| error.exit()));
     // Other errors, such as an unreadable certificate, are retried with the connection.
     if let Command::Save(save::Flags { member, .. })

@@ -41,6 +41,7 @@ pub(crate) fn run(flags: Flags, listen: Option<SocketAddr>, progress: &Progress)
         task::exit_with_parent();
         return backup::run(flags, &rules, &cluster_id, progress);
     }
+    progress.step(flags.store.describe_encryption());
     if flags.now {
         let cluster_id = Endpoints::new(&flags.member).connect()?.cluster_id;
         return backup::run(flags, &rules, &cluster_id, progress);

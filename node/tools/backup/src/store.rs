@@ -101,6 +101,15 @@ pub(crate) struct Flags {
 }
 
 impl Flags {
+    pub(crate) fn describe_encryption(&self) -> &'static str {
+        match self.encryption_key_file {
+            Some(_) => "the backups are encrypted",
+            None => {
+                "the backups are NOT encrypted, because QUORATE_BACKUP_ENCRYPTION_KEY_FILE is not set"
+            }
+        }
+    }
+
     /// With a scheme, and without a slash at its end.
     fn endpoint(&self) -> Option<String> {
         let endpoint = self.store_endpoint.as_deref()?.trim_end_matches('/');

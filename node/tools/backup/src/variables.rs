@@ -1,18 +1,20 @@
-//! The settings file of the packages: `QUORATE_BACKUP_SOME_FLAG` for `--some-flag` of `schedule`.
+//! The variables of the flags: `QUORATE_BACKUP_SOME_FLAG` for `--some-flag` of `schedule`.
 //!
-//! systemd turns the file into variables, so one file also has those for the members and for the
-//! store's credentials. `list` and `restore` take the settings that they share with `schedule`.
+//! The other commands take the settings that they share with `schedule`.
 
 use std::ffi::OsString;
 
 use clap::{Arg, Command};
 
-pub(crate) const HELP: &str = "Each flag is also a variable: QUORATE_BACKUP_SOME_FLAG for --some-flag. \
-    schedule, list and restore read these variables.";
+pub(crate) const HELP: &str = "Each flag of schedule is also a variable, and a line in the settings file: \
+    QUORATE_BACKUP_SOME_FLAG for --some-flag. The other commands read those that they share with it.";
 
-const PREFIX: &str = "QUORATE_BACKUP_";
+pub(crate) const PREFIX: &str = "QUORATE_BACKUP_";
 
-const COMMANDS: [&str; 3] = ["schedule", "list", "restore"];
+const SCHEDULE: &str = "schedule";
+
+/// The `--directory` of the other commands is that of one cluster, below the one of `schedule`.
+const WITH_ALL_CLUSTERS: [&str; 3] = [SCHEDULE, "list", "restore"];
 
 /// The operator's fields that the errors of a store name, and what takes their place.
 const FIELDS: [(&str, &str); 9] = [
@@ -36,25 +38,26 @@ pub(crate) fn insert(
 ) -> Result<Vec<OsString>, clap::Error> {
     let mut commands = arguments.iter().map(|argument| program.find_subcommand(argument));
     let found = commands.by_ref().enumerate().skip(1).find_map(|(at, found)| Some((at, found?)));
-    let found = found.filter(|(_, command)| COMMANDS.contains(&command.get_name()));
-    let Some(((at, command), schedule)) = found.zip(program.find_subcommand(COMMANDS[0])) else {
+    let Some((at, command)) = found else {
         return Ok(arguments);
     };
-    let is_schedule = command.get_name() == schedule.get_name();
+    let is_schedule = command.get_name() == SCHEDULE;
+    let is_shared = |long: &str| {
+        find(command, long).is_some()
+            && (long != "directory" || WITH_ALL_CLUSTERS.contains(&command.get_name()))
+    };
     let mut flags = Vec::new();
     for (name, value) in variables.filter(|(_, value)| !value.is_empty()) {
         let name = name.to_string_lossy();
-        let Some(long) = name.strip_prefix(PREFIX) else { continue };
-        let long = long.to_lowercase().replace('_', "-");
-        let setting = find(schedule, &long).or_else(|| find(program, &long));
-        match setting.filter(|flag| !flag.is_hide_set() && long != "now") {
+        let Some(long) = long_name(&name) else { continue };
+        match setting(program, &name) {
             // A mistyped name must not switch off the encryption or the archive unnoticed.
             None if is_schedule => {
                 return Err(cli::usage(format!(
                     "{name} is no setting; expected {PREFIX} and the name of a flag, such as {PREFIX}RETENTION_COUNT"
                 )));
             }
-            Some(flag) if is_schedule || find(command, &long).is_some() => {
+            Some(flag) if is_schedule || is_shared(&long) => {
                 flags.extend(argument(flag, &long, &name, value)?);
             }
             _ => {}
@@ -62,6 +65,13 @@ pub(crate) fn insert(
     }
     arguments.splice(at + 1..at + 1, flags);
     Ok(arguments)
+}
+
+/// The flag of `schedule` that a variable sets.
+pub(crate) fn setting<'a>(program: &'a Command, name: &str) -> Option<&'a Arg> {
+    let long = long_name(name)?;
+    let flag = find(program.find_subcommand(SCHEDULE)?, &long).or_else(|| find(program, &long));
+    flag.filter(|flag| !flag.is_hide_set() && long != "now")
 }
 
 /// An error for a user of the variables, who has no custom resource.
@@ -75,6 +85,10 @@ pub(crate) fn with_their_names(error: String) -> String {
     let error = error.split("; the Secret in ").next().unwrap_or_default();
     let error = error.replace("the Secret in ", "");
     FIELDS.iter().fold(error, |error, (field, name)| error.replace(field, name))
+}
+
+fn long_name(variable: &str) -> Option<String> {
+    Some(variable.strip_prefix(PREFIX)?.to_lowercase().replace('_', "-"))
 }
 
 fn find<'a>(command: &'a Command, long: &str) -> Option<&'a Arg> {

@@ -34,6 +34,8 @@ fn takes_over_and_restores(kind: Kind) {
     site.set_key("a key that only this test uses, of 32 bytes");
     let mut first = site.service("a");
     first.await_log("saved and verified revision 1");
+    first.await_log("the backups are encrypted");
+    assert!(site.ok(&["list"]).contains("B  encrypted  verified"));
     let second = site.service("b");
     second.await_log("standing by: \"a\"");
     second.await_metric("last_success_timestamp_seconds", |time| time > 0.0);
@@ -183,6 +185,7 @@ fn a_backup_from_a_clock_that_is_behind_does_not_pass_for_an_earlier_state() {
     site.set("ARCHIVE", "true");
     let service = site.service("a");
     service.await_log("the backup is complete");
+    service.await_log("the backups are NOT encrypted");
     cluster.etcdctl().ok(&["put", "key", "later"]);
     site.await_archive(2);
     drop(service);
@@ -364,7 +367,12 @@ impl Site {
     fn service(&self, machine: &str) -> Service {
         let metrics = format!("127.0.0.1:{}", ports::free());
         let mut log = Log::new(self.path(&format!("{machine}.log")));
-        let mut command = self.command(&["schedule", "--machine", machine]);
+        // As under systemd, the service and its tasks have only the file.
+        let file = self.path(&format!("{machine}.conf"));
+        let lines = self.variables.iter().map(|(name, value)| format!("export {name}={value}\r\n"));
+        fs::write(&file, lines.collect::<String>()).expect("the directory is writable");
+        let mut command = self.command(&["schedule", "--machine", machine, "--config-file"]);
+        command.arg(file).env_clear().env("TMPDIR", &self.dir);
         let process =
             Process::spawn_logged(command.env("QUORATE_BACKUP_LISTEN", &metrics), &mut log);
         Service { process, log, metrics }

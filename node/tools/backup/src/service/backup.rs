@@ -2,7 +2,7 @@
 //!
 //! No good backup is deleted at any other time, so a backup that was just verified always remains.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail};
 use jiff::Timestamp;
 
 use super::flags::Flags;
@@ -49,12 +49,21 @@ pub(super) fn run(
 /// With a key for each machine, the key that the user has kept would open only some backups, and
 /// the others would displace them.
 pub(super) fn check_key(catalog: &Catalog, store: &Store) -> Result<()> {
-    let newest = catalog.good().next();
-    ensure!(
-        newest.is_none_or(|newest| newest.manifest.key_id == store.codec.key_id()),
-        "the backups in this directory have another encryption key; use the same key on all machines, and a new directory for a new key"
-    );
-    Ok(())
+    let Some(newest) = catalog.good().next() else {
+        return Ok(());
+    };
+    match (&newest.manifest.key_id, &store.codec.key_id()) {
+        (Some(_), None) => bail!(
+            "the backups in this directory are encrypted, but no key is set; use the same key on all machines"
+        ),
+        (None, Some(_)) => bail!(
+            "a key is set, but the backups in this directory are not encrypted; use the same key on all machines, and a new directory for encrypted backups"
+        ),
+        (used, given) if used != given => bail!(
+            "the backups in this directory have another encryption key; use the same key on all machines, and a new directory for a new key"
+        ),
+        _ => Ok(()),
+    }
 }
 
 fn apply_retention(

@@ -42,6 +42,8 @@ impl Launcher {
     fn start(&self, flag: &str, cluster_id: &str, scratch: Option<TempDir>) -> Result<Task> {
         let mut command = Command::new(&self.program);
         command.args(std::env::args_os().skip(1));
+        // The task inherits the settings of the service, whose file may have changed since.
+        command.arg("--config-file=/dev/null");
         command.args([flag, cluster_id, "--cluster-id", cluster_id]).stdin(Stdio::piped());
         if let Some(scratch) = &scratch {
             command.arg("--scratch-dir").arg(scratch.path());
