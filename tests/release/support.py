@@ -25,7 +25,7 @@ DEADLINE_S = 120
 HOSTS = "127.0.0.1 localhost m1.test m2.test m3.test\n" + "".join(
     f"192.0.2.{n} node{n}.example.com\n" for n in (1, 2, 3)
 )
-HOSTS += "192.0.2.4 backups.s3.example.com\n"
+HOSTS += "192.0.2.4 s3.example.com\n"
 
 
 def released(pattern: str) -> Path:

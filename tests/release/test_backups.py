@@ -30,7 +30,7 @@ class Backups(unittest.TestCase):
         safe.run(manual("Create the certificates") + manual("Create a key", PAGE))
         safe.run(f"""openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes \\
                 -subj /CN=s3 -addext basicConstraints=CA:false \\
-                -addext subjectAltName=DNS:backups.s3.example.com \\
+                -addext subjectAltName=DNS:s3.example.com \\
                 -CA members-ca.crt -CAkey members-ca.key -keyout s3.key -out s3.crt
             mkdir -p /srv/objects/backups /srv/metadata
             {CREDENTIALS}

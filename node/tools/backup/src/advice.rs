@@ -20,6 +20,10 @@ const S3: Advice = &[
     (&["UserNotFound", "InvalidAccessKeyId"], "check AWS_ACCESS_KEY_ID"),
     (&["ExpiredToken", "InvalidToken"], "renew or remove AWS_SESSION_TOKEN"),
     (&["RetentionPolicyNotMet", "retention policy"], RETENTION),
+    (
+        &["SecondLevelDomainForbidden", "PathStyleDomainForbidden", "InvalidPathAccess"],
+        "this store needs the bucket in the host name; set store.s3.pathStyle to false",
+    ),
     (&["AccessDenied"], "allow this identity to get, put, list and delete objects"),
     (
         &["AuthorizationHeaderMalformed", "redirect without LOCATION"],

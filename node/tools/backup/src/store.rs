@@ -4,6 +4,7 @@
 mod azure;
 mod gcs;
 mod location;
+mod proxy;
 mod s3;
 mod volume;
 
@@ -74,7 +75,7 @@ pub(crate) struct Flags {
     /// s3://BUCKET, az://ACCOUNT/CONTAINER, gs://BUCKET, or a directory
     #[arg(long)]
     store: String,
-    /// The URL of the store, if it is not the public one of Amazon, Azure or Google
+    /// The URL of the store, if it is not the public one of Amazon, Azure or Google [default for S3: $AWS_ENDPOINT_URL_S3 or $AWS_ENDPOINT_URL]
     #[arg(long, visible_alias = "s3-endpoint", value_name = "URL")]
     store_endpoint: Option<String>,
     /// Additional certificate authorities for the store
@@ -86,9 +87,9 @@ pub(crate) struct Flags {
     /// The region of the bucket [default: $AWS_REGION or us-east-1]; credentials are read from the AWS_* variables
     #[arg(long, value_name = "NAME")]
     s3_region: Option<String>,
-    /// Put the bucket into the path of URLs instead of the host name
-    #[arg(long)]
-    s3_path_style: bool,
+    /// Put the bucket into the path of URLs instead of the host name [default: true with an endpoint, or if the bucket's name has a dot]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    s3_path_style: Option<bool>,
     /// A directory with a file AZURE_STORAGE_ACCOUNT_KEY or AZURE_STORAGE_SAS_TOKEN [default: the variables of these names, or the identity of the Pod or the machine]
     #[arg(long, value_name = "DIRECTORY")]
     azure_credentials_dir: Option<PathBuf>,
@@ -112,7 +113,9 @@ impl Flags {
 
     /// With a scheme, and without a slash at its end.
     fn endpoint(&self) -> Option<String> {
-        let endpoint = self.store_endpoint.as_deref()?.trim_end_matches('/');
+        let default = || s3::default_endpoint().filter(|_| self.store.starts_with("s3://"));
+        let endpoint = self.store_endpoint.clone().or_else(default)?;
+        let endpoint = endpoint.trim_end_matches('/');
         let scheme = if endpoint.contains("://") { "" } else { "https://" };
         Some(format!("{scheme}{endpoint}"))
     }

@@ -13,6 +13,7 @@ use object_store::Error;
 use object_store::azure::{AzureAccessKey, MicrosoftAzure, MicrosoftAzureBuilder, split_sas};
 
 use super::location::{check_url, is_name};
+use super::proxy::Connector;
 use super::{Flags, variable};
 use crate::advice::{Provider, SAS_TOKEN, entries_of_secret, read_secret};
 
@@ -143,6 +144,7 @@ pub(super) fn open(
         .with_account(account)
         .with_container_name(container)
         .with_client_options(flags.client_options(Provider::Azure)?)
+        .with_http_connector(Connector::new(flags.endpoint().as_deref()))
         .with_retry(flags.retry());
     if let Some(endpoint) = flags.endpoint() {
         check_url(&endpoint, "store.azure.endpoint")?;

@@ -7,6 +7,7 @@ use object_store::gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder};
 use serde_json::{Value, json};
 
 use super::location::check_url;
+use super::proxy::Connector;
 use super::{Flags, variable};
 use crate::advice::{Provider, read_secret};
 
@@ -17,6 +18,7 @@ pub(super) fn open(flags: &Flags, bucket: &str) -> Result<GoogleCloudStorage> {
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_bucket_name(bucket)
         .with_client_options(flags.client_options(Provider::Gcs)?)
+        .with_http_connector(Connector::new(flags.endpoint().as_deref()))
         .with_retry(flags.retry());
     if let Some(endpoint) = flags.endpoint() {
         check_url(&endpoint, "store.gcs.endpoint")?;

@@ -24,10 +24,14 @@ impl<'a> Location<'a> {
         let names: Vec<&str> = rest.trim_end_matches('/').split('/').collect();
         let are_valid = names.iter().all(|name| is_name(name));
         Ok(match (scheme, &names[..]) {
-            ("s3", _) => Self::S3 { bucket: rest },
+            // Ceph has buckets named TENANT:BUCKET.
+            ("s3", &[bucket]) if bucket.split(':').all(is_name) => Self::S3 { bucket },
             ("az", &[account, container]) if are_valid => Self::Azure { account, container },
             ("gs", &[bucket]) if are_valid => Self::Gcs { bucket },
-            _ => bail!("{FORMS}, without a path after the bucket or the container"),
+            ("s3" | "gs", [_, _, ..]) | ("az", [_, _, _, ..]) => bail!(
+                "{FORMS}, without a path after the bucket or the container; a path belongs in --directory or QUORATE_BACKUP_DIRECTORY"
+            ),
+            _ => bail!("{FORMS}, with names of letters, digits, dots, hyphens and underscores"),
         })
     }
 }
@@ -50,8 +54,13 @@ pub(super) fn check_url(url: &str, setting: &str) -> Result<()> {
     let has_host = url.split_once("://").is_some_and(|(_, rest)| !rest.starts_with('/'));
     ensure!(
         has_host && url.chars().all(is_plain) && reqwest::Url::parse(url).is_ok_and(is_http),
-        "expected an HTTP URL without a query or a token in {setting}, found one that begins with {:?}",
-        without_query(url)
+        "expected an HTTP URL without a query, a user or a token in {setting}, found one that begins with {:?}",
+        // A user and a password precede the host.
+        if url.contains('@') {
+            url.split(':').next().unwrap_or_default()
+        } else {
+            without_query(url)
+        }
     );
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The flags, Secrets, volumes and labels with which `quorate-backup` reaches a store.
 
 use crd::{AzureContainer, Bucket, GcsBucket, Store};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaimVolumeSource, Volume};
+use k8s_openapi::api::core::v1::{EnvVar, PersistentVolumeClaimVolumeSource, Volume};
 
 use super::{Command, secret_variable};
 
@@ -50,6 +50,14 @@ impl Command {
         // The certificate of Amazon S3 does not cover a host name with more dots.
         let needs_path = s3.endpoint.is_some() || s3.bucket.contains('.');
         self.switch("s3-path-style", s3.path_style.unwrap_or(needs_path));
+        // A variable, because the flag of older images takes no value.
+        if s3.path_style == Some(false) {
+            self.env.push(EnvVar {
+                name: "QUORATE_BACKUP_S3_PATH_STYLE".to_owned(),
+                value: Some(false.to_string()),
+                value_from: None,
+            });
+        }
         self.use_authority("s3-ca-file", s3.ca_secret_name.as_deref());
         if let Some(secret) = &s3.credentials_secret_name {
             let entry = |name, optional| secret_variable(name, secret, name, optional);
@@ -145,6 +153,18 @@ mod tests {
         ] {
             for pod in pods(store.clone(), json!({"labels": labels})) {
                 assert_eq!(pod.labels().get(AZURE_IDENTITY_LABEL).map(String::as_str), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn a_bucket_in_the_host_name_is_requested_in_a_way_that_older_images_accept() {
+        for path_style in [json!(null), json!(true), json!(false)] {
+            let s3 = json!({"bucket": "b", "endpoint": "store:1", "pathStyle": path_style});
+            for pod in pods(json!({"s3": s3}), json!({})) {
+                let text = json!(pod).to_string();
+                assert_eq!(text.contains("--s3-path-style"), path_style != false);
+                assert_eq!(text.contains("QUORATE_BACKUP_S3_PATH_STYLE"), path_style == false);
             }
         }
     }

@@ -69,7 +69,11 @@ impl Tool {
         command.envs(self.variables.iter().cloned());
         command.args([name, "--store", &format!("s3://{BUCKET}"), "--s3-endpoint", &self.s3.url]);
         command
-            .args((!self.s3.url.ends_with(DOMAIN)).then_some("--s3-path-style"))
+            .arg(if self.s3.url.ends_with(DOMAIN) {
+                "--s3-path-style=false"
+            } else {
+                "--s3-path-style"
+            })
             .arg("--s3-retries=2")
             .args(&self.flags);
         if name != "restore" && name != "check" {
