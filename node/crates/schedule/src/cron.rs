@@ -21,6 +21,9 @@ const TRANSITIONS_MAX: usize = 64;
 
 const FIELDS: [&str; 5] = ["minute", "hour", "day", "month", "weekday"];
 
+/// The minutes of an hour, and the hours of a day.
+const SPANS: [u64; 2] = [60, 24];
+
 /// The names of the two settings, for errors.
 #[derive(Debug, Clone, Copy)]
 pub struct SettingNames {
@@ -78,13 +81,9 @@ impl Cron {
         let zone = zone.unwrap_or("UTC");
         Ok(Self {
             times: times.map(DateTime::time).collect(),
-            months: (1..=12)
-                .filter(|month| matches(&months, at(*month, 0, 0)))
-                .collect(),
+            months: (1..=12).filter(|month| matches(&months, at(*month, 0, 0))).collect(),
             days: only(&[2, 4])?,
-            zone: DateTimeParser::new().parse_time_zone(zone).map_err(|_| {
-                format!("correct {}: {zone} is unknown; expected a name from the time zone database, such as Europe/Berlin", names.time_zone)
-            })?,
+            zone: parse_zone(zone, names.time_zone)?,
         })
     }
 
@@ -133,22 +132,58 @@ impl Cron {
     }
 }
 
+/// Parses a name, an offset such as `+02:00`, or a rule of POSIX with its changes of the clock.
+fn parse_zone(text: &str, name: &str) -> Result<TimeZone, String> {
+    const EXPECTED: &str = "expected a name from the time zone database, such as Europe/Berlin";
+    let zone = DateTimeParser::new().parse_time_zone(text);
+    let zone = zone.map_err(|_| format!("correct {name}: {text} is unknown; {EXPECTED}"))?;
+    // For POSIX, UTC+2 is two hours west of Greenwich, and for most people two hours east.
+    let is_short_rule =
+        zone.iana_name().is_none() && !text.starts_with(['+', '-']) && !text.contains(',');
+    if is_short_rule && !zone.to_offset(Timestamp::UNIX_EPOCH).is_zero() {
+        return Err(format!(
+            "correct {name}: {text} can mean east or west of Greenwich; {EXPECTED}, or an offset such as +02:00 for two hours east"
+        ));
+    }
+    Ok(zone)
+}
+
 /// Parses an expression that has the fields at these positions, and otherwise `*`.
 fn only(fields: &[&str; 5], positions: &[usize], name: &str) -> Result<Crontab, String> {
-    let mut kept = ["*"; 5];
-    for at in positions {
-        kept[*at] = fields[*at];
-    }
-    cronexpr::parse_crontab(&format!("{} UTC", kept.join(" "))).map_err(|error| {
-        // The cause follows a drawing of its position.
-        let error = error.to_string();
+    let fail = |cause: &str| {
         let at = positions[0];
-        let cause = error.rsplit("^ ").next().unwrap_or_default();
         format!(
             "correct the {} {:?} in {name}: {cause}; an example is \"30 */6 * * 1-5\"",
             FIELDS[at], fields[at]
         )
-    })
+    };
+    let mut kept = ["*"; 5].map(str::to_owned);
+    for at in positions {
+        let items = fields[*at].split(',').map(|item| without_whole_step(item, SPANS.get(*at)));
+        kept[*at] = items.collect::<Result<Vec<_>, _>>().map_err(|cause| fail(&cause))?.join(",");
+    }
+    // The cause follows a drawing of its position.
+    cronexpr::parse_crontab(&format!("{} UTC", kept.join(" ")))
+        .map_err(|error| fail(error.to_string().rsplit("^ ").next().unwrap_or_default()))
+}
+
+/// Replaces an item such as `*/24`, which `cronexpr` rejects, by its first value. Other crons do that
+/// for `*/48` too, which is not what its author intends.
+fn without_whole_step<'a>(item: &'a str, span: Option<&u64>) -> Result<&'a str, String> {
+    let (Some((range, step)), Some(&span)) = (item.split_once('/'), span) else {
+        return Ok(item);
+    };
+    let number = |text: &str| text.parse::<u64>().ok();
+    if number(step).is_some_and(|step| step > span) {
+        return Err(format!(
+            "a step begins again after {span}, so it can be at most {span}; use the next field for longer times"
+        ));
+    }
+    let (first, last) =
+        if range == "*" { ("0", "0") } else { range.split_once('-').unwrap_or((range, range)) };
+    let is_valid =
+        number(first).zip(number(last)).is_some_and(|(first, last)| first <= last && last < span);
+    Ok(if is_valid && number(step) == Some(span) { first } else { item })
 }
 
 fn matches(crontab: &Crontab, minute: DateTime) -> bool {

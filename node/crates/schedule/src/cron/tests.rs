@@ -35,6 +35,19 @@ fn no_time_is_lost_to_a_change_of_the_clock_or_of_the_year() {
 }
 
 #[test]
+fn a_step_of_the_whole_range_selects_the_first_value() {
+    for (expression, zone, expected) in [
+        ("0 */24 * * *", "UTC", "2027-01-11T00:00:00Z"),
+        ("*/60 * * * *", "UTC+0", "2027-01-10T01:00:00Z"),
+        ("5/60 1,3-23/24 * * *", "-02:00", "2027-01-10T03:05:00Z"),
+        ("0 0 */31 */12 *", "CET-1CEST,M3.5.0,M10.5.0/3", "2027-12-31T23:00:00Z"),
+    ] {
+        let found = next(expression, zone, "2027-01-10T00:00:00Z");
+        assert_eq!(found.as_deref(), Some(expected), "{expression}");
+    }
+}
+
+#[test]
 fn the_search_ends_at_the_limits_of_time() {
     for zone in ["UTC", "Pacific/Kiritimati", "America/Santiago", "-25"] {
         for expression in ["* * * * *", "0 0 L * 5L", "0 0 30 2 *", "59 23 31W 12 *"] {
@@ -55,6 +68,11 @@ fn an_error_is_one_line_that_names_the_field() {
         ("61 * * * *", "UTC", "the minute \"61\" in spec.schedule: value"),
         ("0 0 * * 5-1", "UTC", "the weekday \"5-1\""),
         ("0 0 0 * * *", "UTC", "five fields"),
+        ("0 */48 * * *", "UTC", "at most 24"),
+        ("0 3-24/24 * * *", "UTC", "the hour \"3-24/24\""),
+        ("@daily", "UTC+2", "east or west"),
+        ("@daily", "GMT-05:00", "east or west"),
+        ("@daily", "IST+5:30", "east or west"),
         ("@daily", "Mars/Olympus", "spec.timeZone: Mars/Olympus"),
     ] {
         let error = Cron::parse(expression, Some(zone), NAMES).err().unwrap();
