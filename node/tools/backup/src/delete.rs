@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use crate::history::History;
 use crate::inventory::Inventory;
 use crate::layout::{Directory, Head};
-use crate::store::{self, Store};
+use crate::store::{self, Store, twice};
 
 /// An archive that was not written for this time has no archiver.
 const ABANDONED: SignedDuration = SignedDuration::from_hours(1);
@@ -112,7 +112,11 @@ fn unneeded_revisions(
     if inventory.has_recent_upload(Timestamp::now()) {
         return Ok(Vec::new());
     }
-    let snapshots = inventory.manifests(store)?.into_iter();
+    let snapshots = twice(|| inventory.manifests(store)).unwrap_or_else(|error| {
+        eprintln!("no revisions of the archive are deleted: {error:#}");
+        vec![None]
+    });
+    let snapshots = snapshots.into_iter();
     let oldest =
         snapshots.map(|snapshot| snapshot.map_or(0, |(manifest, _)| manifest.revision)).min();
     Ok(match oldest {

@@ -186,18 +186,22 @@ fn a_lasting_fault_of_one_backup_harms_no_other() {
             assert!(!site.run(&store, "list --directory=orders").unwrap().contains("LOST"));
         }
 
-        for archived in [FIRST, "/head."] {
-            let store = Faulty { archived: Some(archived.to_owned()), ..fork() };
+        for (part, code, state) in [
+            (FIRST, "BlobArchived", "ARCHIVED"),
+            (FIRST, "AuthorizationFailure", "UNREADABLE"),
+            ("/head.", "BlobArchived", "no archive"),
+        ] {
+            let store = Faulty { refused: Some((part, code)), ..fork() };
             let run = |command: &str| site.run(&store, command);
             run("schedule --now --directory=orders --retention-count=1").unwrap();
-            let is_kept = archived == FIRST;
+            let is_kept = part == FIRST;
             let after = Content::of(&store.objects);
             after.assert_good(&[FIRST][..usize::from(is_kept)]);
             assert!(!after.has(SECOND));
-            assert_eq!(run("list --directory=orders").unwrap().contains("ARCHIVED"), is_kept);
+            assert!(run("list --directory=orders").unwrap().contains(state));
             assert!(run("restore --directory=orders").unwrap().contains(r#""revision":6"#));
             let error = run(&format!("restore --directory=orders --backup={FIRST}")).unwrap_err();
-            assert_eq!(error.to_string().contains("BlobArchived"), is_kept, "{error}");
+            assert_eq!(error.to_string().contains(code), is_kept, "{error}");
         }
 
         // The head is older than the last segment.

@@ -65,8 +65,8 @@ pub(super) struct Faulty {
     pub(super) rival: Option<Arc<dyn Fn() + Send + Sync>>,
     /// No listing has the keys that contain this text.
     pub(super) hidden: Option<String>,
-    /// The keys that contain this text are in an archive tier.
-    pub(super) archived: Option<String>,
+    /// The keys that contain this text cannot be read, with this code of Azure.
+    pub(super) refused: Option<(&'static str, &'static str)>,
     /// As with OneLake, a listing with an offset is empty.
     pub(super) lacks_offsets: bool,
     pub(super) log: Arc<Mutex<Log>>,
@@ -159,8 +159,8 @@ impl ObjectStore for Faulty {
     async fn get_opts(&self, key: &Path, options: GetOptions) -> Result<GetResult> {
         let fault = self.begin(Operation::Read, key)?;
         let mut found = self.objects.get_opts(key, options).await?;
-        if contains(key, self.archived.as_deref()) {
-            return Err(failure("<Code>BlobArchived</Code><Message>Not permitted.</Message>"));
+        if let Some((_, code)) = self.refused.filter(|(text, _)| contains(key, Some(text))) {
+            return Err(failure(&format!("<Code>{code}</Code><Message>Not permitted.</Message>")));
         }
         if fault == Some(Fault::LoseResponse) {
             let body = futures::stream::iter([Err(failure("connection reset"))]);
