@@ -188,7 +188,7 @@ fn the_times_are_those_of_cronexpr_except_for_the_end_of_december() {
         &["*", "1W", "31W", "15W,L", "*/10", "29", "1,*/9"],
         &["*", "feb", "JAN-NOV/5", "2/3", "dec"],
         &["*", "7", "0-7/2", "mon-fri", "5L", "SUN#2", "*/3", "6/1"],
-        &["UTC", "asia/kathmandu", "+0530", "-03", "EST5", "Etc/GMT+12"],
+        &["UTC", "asia/kathmandu", "+0530", "-03", "EST5EDT", "Etc/GMT+12"],
     ];
     let random = &mut Rng::new(1);
     let mut compared = 0;
