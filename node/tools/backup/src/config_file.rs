@@ -67,6 +67,9 @@ pub(crate) fn load(program: &Command, arguments: &[OsString]) -> Result<(), clap
         }
     }
     let settings = parse(program, &String::from_utf8_lossy(&bytes)).map_err(fail)?;
+    if !has_store && !settings.contains_key(&format!("{PREFIX}STORE")) {
+        return Err(fail(format!("it names no store; set {PREFIX}STORE there, or pass --store")));
+    }
     settings.iter().try_for_each(|(name, setting)| set(name, setting)).map_err(fail)
 }
 
@@ -148,9 +151,9 @@ fn parse_line<'a>(program: &Command, line: &'a str) -> Result<(&'a str, Setting)
     let quote = if text.contains(['\'', '"', '\\']) { "" } else { "'" };
     let line = format!("{name}={quote}{text}{quote}");
     match dotenvy::from_read_iter(line.as_bytes()).next() {
-        Some(Ok((_, value))) if !value.contains('\n') => Ok((name, Setting { value, line })),
+        Some(Ok((_, value))) => Ok((name, Setting { value, line })),
         _ => Err(format!(
-            "the value of {name} has a backslash that is not understood; write it on one line, and {LITERAL}"
+            "the value of {name} is not understood; if it ends with a backslash, put it in double quotes and double the backslash"
         )),
     }
 }
@@ -170,10 +173,13 @@ fn is_known(program: &Command, name: &str) -> bool {
 fn ambiguity(text: &str) -> Option<String> {
     let is_invisible = |letter: char| {
         (letter.is_control() || letter.is_whitespace()) && !matches!(letter, ' ' | '\t')
-            || matches!(letter, '\u{200b}'..='\u{200f}' | '\u{feff}' | char::REPLACEMENT_CHARACTER)
+            || matches!(letter, '\u{200b}'..='\u{200f}' | '\u{feff}')
     };
-    if text.contains(is_invisible) {
-        return Some("has an invisible character, or is not in UTF-8; type it again".to_owned());
+    if text.contains(char::REPLACEMENT_CHARACTER) {
+        return Some("is not in UTF-8; save the file in that encoding".to_owned());
+    }
+    if text.contains(is_invisible) && !text.starts_with('\'') {
+        return Some(format!("has an invisible character; type it again, or {LITERAL}"));
     }
     if text.starts_with(['“', '”', '„', '‘', '’', '«']) {
         return Some("has typographic quotes; use ' or \"".to_owned());
@@ -198,6 +204,8 @@ fn ambiguity(text: &str) -> Option<String> {
         Some(format!(
             "has $ or `, but variables and commands are not expanded; write their result, or if the character belongs to the value, {LITERAL}"
         ))
+    } else if expanded.contains('\\') {
+        Some(format!("has a backslash; write it on one line, and {LITERAL}"))
     } else if outside.contains(['\'', '"']) || quote.is_some() && !outside.is_empty() {
         Some(format!("is only partly in quotes; {LITERAL}"))
     } else if outside.split_once([' ', '\t', ';']).is_some_and(|(_, rest)| rest.contains('=')) {
@@ -232,6 +240,7 @@ mod tests {
             ("QUORATE_BACKUP_SCHEDULE=0 3 * * MON#2", "0 3 * * MON#2"),
             ("AWS_A=\"it's # \\$1 \\\"a\\\" \\\\\"", "it's # $1 \"a\" \\"),
             ("AWS_A='a $ecret # \"\\n`'", "a $ecret # \"\\n`"),
+            ("AWS_A='a\u{a0}b'", "a\u{a0}b"),
             ("no_proxy=sv=1&sig=a%2B/==", "sv=1&sig=a%2B/=="),
         ] {
             assert_eq!(values(text), Ok(vec![expected.to_owned()]), "{text}");
@@ -259,6 +268,7 @@ mod tests {
             ("AWS_A=hidden\u{a0}", "invisible"),
             ("AWS_A=hidden,\\", "backslash"),
             ("AWS_A=\"hidden\\n\"", "backslash"),
+            ("AWS_A=\"a\\ hidden\"", "backslash"),
             ("AWS_A: hidden", "expected NAME=VALUE"),
             ("[hidden]", "expected NAME=VALUE"),
             ("hiddenhiddenhiddenhidden==", "expected NAME=VALUE"),

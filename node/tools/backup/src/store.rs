@@ -89,6 +89,7 @@ pub(crate) struct Flags {
     s3_region: Option<String>,
     /// Put the bucket into the path of URLs instead of the host name [default: true with an endpoint, or if the bucket's name has a dot]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
     s3_path_style: Option<bool>,
     /// A directory with a file AZURE_STORAGE_ACCOUNT_KEY or AZURE_STORAGE_SAS_TOKEN [default: the variables of these names, or the identity of the Pod or the machine]
     #[arg(long, value_name = "DIRECTORY")]

@@ -110,7 +110,7 @@ fn argument(
         argument.push(value);
         return Ok(Some(argument));
     }
-    match value.to_str() {
+    match value.to_ascii_lowercase().to_str() {
         Some("true") => Ok(Some(argument)),
         Some("false") => Ok(None),
         _ => Err(cli::usage(format!("{name} is {value:?}, expected true or false"))),

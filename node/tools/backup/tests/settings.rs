@@ -2,7 +2,7 @@
 //!
 //! Stores, proxies and metadata services are mocks on loopback that record their requests.
 
-#![cfg(test)]
+#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;

@@ -182,7 +182,7 @@ fn a_restore_revives_no_access_that_was_revoked_before_its_target() {
 fn a_backup_from_a_clock_that_is_behind_does_not_pass_for_an_earlier_state() {
     let Some(cluster) = start(Kind::Quorate) else { return };
     let mut site = Site::new(&cluster);
-    site.set("ARCHIVE", "true");
+    site.set("ARCHIVE", "TRUE");
     let service = site.service("a");
     service.await_log("the backup is complete");
     service.await_log("the backups are NOT encrypted");
