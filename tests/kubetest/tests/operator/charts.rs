@@ -328,7 +328,8 @@ fn a_protected_cluster_is_not_deleted_in_any_way() {
         assert!(error.expect_err(cascade).contains(&message), "{cascade}");
     }
     // The members of a migration must leave etcd's cluster before their Pods end.
-    world.apply(&json!({"apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateCluster",
+    world
+        .apply(&json!({"apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateCluster",
         "metadata": {"name": "mixed", "namespace": n},
         "spec": {"version": "0.3.0", "storage": {"size": "8Gi"},
             "migration": {"from": {"endpoints": ["http://etcd:2379"]}}}}))
@@ -336,7 +337,16 @@ fn a_protected_cluster_is_not_deleted_in_any_way() {
     let try_delete = |cascade| delete(n, &["mixed", "--dry-run=server", cascade]);
     try_delete("--cascade=foreground").expect("no member has joined");
     let joined = r#"--patch={"status":{"migration":{"record":{"stage":"Reversible"}}}}"#;
-    world.kubectl(&["-n", n, "patch", "qc", "mixed", "--subresource=status", "--type=merge", joined]);
+    world.kubectl(&[
+        "-n",
+        n,
+        "patch",
+        "qc",
+        "mixed",
+        "--subresource=status",
+        "--type=merge",
+        joined,
+    ]);
     let error = try_delete("--cascade=foreground").expect_err("the deletion is rejected");
     assert!(error.contains("delete it with --cascade=background"), "{error}");
     try_delete("--cascade=background").expect("the operator would roll back first");
