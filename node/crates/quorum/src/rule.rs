@@ -24,12 +24,16 @@ pub fn check_step(view: &View, step: Step, policy: Policy) -> Verdict {
         Ok(None) => verdict.advice = better_order(view, step),
         Ok(Some(warning)) if policy.refuse_warnings && !warning.was_accepted() => {
             verdict.answer = Answer::Refuse(Reason::Warned(warning));
-            verdict.advice = Some(Advice::AddLearnerFirst);
+            verdict.advice = match warning {
+                Warning::MayStillVote(id) => restore_others(&verdict, id),
+                _ => Some(Advice::AddLearnerFirst),
+            };
         }
         Ok(Some(warning)) => {
             verdict.answer = Answer::Warn(warning);
             verdict.advice = match warning {
                 Warning::Outage => better_order(view, step),
+                Warning::MayStillVote(_) => None,
                 _ => Some(Advice::AddLearnerFirst),
             };
         }
@@ -115,16 +119,28 @@ fn added_voter_warning(verdict: &Verdict) -> Option<Warning> {
     }
 }
 
-/// Checks that a member may stop for a moment: the crash of a healthy voter must not be fatal. An
-/// unhealthy voter or a learner may always stop.
+/// Checks that a member may stop for a moment: the other voters must be a healthy quorum. That holds
+/// for an unhealthy voter too, because it may still vote: its log can work while its database hangs,
+/// and its peers can reach it while the observer does not. It gets a warning only, because a person
+/// may know that its process has ended. A learner may always stop.
 fn allows_interruption(
     view: &View,
     id: MemberId,
     policy: Policy,
     verdict: &Verdict,
 ) -> Result<Option<Warning>, Reason> {
-    if !view.member(id).is_some_and(Member::is_healthy_voter) {
+    let Some(voter) = view.voters().find(|voter| voter.id == id) else {
         return Ok(None);
+    };
+    if !voter.is_healthy_voter() {
+        let before = &verdict.before;
+        return Ok(if before.healthy.len() >= before.need() {
+            None
+        } else if before.voters <= 2 && policy.accept_outage {
+            Some(Warning::Outage)
+        } else {
+            Some(Warning::MayStillVote(id))
+        });
     }
     if view.unapplied_change {
         return Err(Reason::ChangeUnapplied);
@@ -203,6 +219,13 @@ fn better_order(view: &View, step: Step) -> Option<Advice> {
     };
     let others = view.voters().any(|voter| voter.id != target && voter.is_healthy_voter());
     (view.leader == Some(target) && others).then_some(Advice::MoveLeaderFirst)
+}
+
+/// Returns the advice to bring back the unhealthy voters other than this one, if there are any.
+fn restore_others(verdict: &Verdict, id: MemberId) -> Option<Advice> {
+    let unhealthy = verdict.unhealthy_voters.iter().map(|(other, _)| *other);
+    let others: Vec<_> = unhealthy.filter(|other| *other != id).collect();
+    (!others.is_empty()).then_some(Advice::RestoreFirst(others))
 }
 
 /// Returns advice that would make a refused step, or its purpose, possible.

@@ -167,9 +167,12 @@ fn restarts_and_new_urls_are_refused_if_a_crash_would_be_fatal() {
         assert_eq!(answer(&[Up, Up], step, false), Answer::Refuse(Reason::Outage));
         assert_eq!(answer(&[Up, Up], step, true), Answer::Warn(Warning::Outage));
     }
-    // A dead member may be restarted at any time, also without a quorum.
+    // An unhealthy voter may still vote, so it stops only next to a healthy quorum too.
     assert_eq!(answer(&THREE_ONE_DEAD, Step::Restart(id(0xc)), false), Answer::Allow);
-    assert_eq!(answer(&[Up, Dead, Dead], Step::Restart(id(0xc)), false), Answer::Allow);
+    let may_vote = |voter| Answer::Refuse(Reason::Warned(Warning::MayStillVote(id(voter))));
+    assert_eq!(answer(&[Up, Dead, Dead], Step::Restart(id(0xc)), true), may_vote(0xc));
+    assert_eq!(answer(&[Up, Dead], Step::Restart(id(0xb)), false), may_vote(0xb));
+    assert_eq!(answer(&[Up, Dead], Step::Restart(id(0xb)), true), Answer::Warn(Warning::Outage));
     assert_eq!(answer(&THREE_ONE_DEAD, Step::UpdateUrls(id(0xc)), false), Answer::Allow);
     let refused = Answer::Refuse(Reason::QuorumLost);
     assert_eq!(answer(&[Up, Dead, Dead], Step::UpdateUrls(id(0xc)), false), refused);

@@ -46,6 +46,8 @@ pub enum Warning {
     StopsUntilStarted,
     /// The cluster is unavailable until the member runs again.
     Outage,
+    /// This voter is unhealthy, but may still vote, and the others are not a healthy quorum.
+    MayStillVote(MemberId),
 }
 
 /// Why a step is refused.
@@ -193,6 +195,9 @@ impl Display for Warning {
             }
             Warning::StopsUntilStarted => "the cluster stops until the new voter has started",
             Warning::Outage => "the cluster stops until it is back",
+            Warning::MayStillVote(_) => {
+                "it may still vote, and the others are not a healthy quorum without it"
+            }
         })
     }
 }

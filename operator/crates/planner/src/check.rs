@@ -470,9 +470,17 @@ impl SafetyCheck<'_> {
                 let is_damaged = matches!(&object.probe, Probe::Answered(a) if a.errors.iter().any(|error| error.starts_with("Damaged:")));
                 require(down || !is_damaged, "a member that reports damage is not restarted")?;
                 if !self.is_healthy_voter(object) {
-                    return require(
+                    require(
                         down || !serves,
                         "a member that serves but does not count as a healthy voter is not stopped",
+                    )?;
+                    let answers = matches!(object.probe, Probe::Answered(_));
+                    let has_stopped = pod.phase == PodPhase::Ended || down && !answers;
+                    return require(
+                        !votes
+                            || has_stopped && !pod.node_silent
+                            || self.unhealthy_voter_may_stop(),
+                        "a voter that may run is stopped only if the others are a healthy quorum",
                     );
                 }
                 require(
@@ -551,6 +559,12 @@ impl SafetyCheck<'_> {
                 )
             }
         }
+    }
+
+    /// The healthy voters are a quorum, or no quorum can spare a voter and that outage is accepted.
+    fn unhealthy_voter_may_stop(&self) -> bool {
+        let voters = self.voters().len();
+        self.healthy_voters() * 2 > voters || matches!(voters, 1 | 2) && self.policy.accept_outage
     }
 
     /// Without a membership: it was a voter, or it is the first member and may have bootstrapped

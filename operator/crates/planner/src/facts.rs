@@ -329,6 +329,18 @@ pub(crate) fn is_terminating(object: &MemberObject) -> bool {
     pod(object).is_some_and(|pod| pod.phase == PodPhase::Terminating)
 }
 
+/// Its kubelet reports that the member's process does not run, and no answer contradicts that. This
+/// is the only proof that a member does not vote: a Pod's status is outdated on a node that does not
+/// report, and a member that runs may vote however it looks to the operator.
+pub(crate) fn is_down(object: &MemberObject) -> bool {
+    pod(object).is_some_and(|pod| match pod.phase {
+        _ if pod.node_silent => false,
+        PodPhase::Ended => true,
+        PodPhase::Pending(_) | PodPhase::CrashLooping { .. } => answer(object).is_none(),
+        PodPhase::Running { .. } | PodPhase::Terminating => false,
+    })
+}
+
 /// Its process runs, and need not answer yet.
 pub(crate) fn is_starting(object: &MemberObject) -> bool {
     pod(object).is_some_and(|pod| {

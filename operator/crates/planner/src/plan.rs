@@ -12,7 +12,7 @@ mod recover;
 mod repair;
 mod volumes;
 
-use crate::facts::{Facts, Trial, broken, claim_deleted, pod, volume};
+use crate::facts::{Facts, Trial, broken, claim_deleted, is_down, pod, volume};
 use crate::{
     Action, AlarmKind, Broken, MemberObject, Observed, Operation, OperationKind, Outcome, Part,
     PodPhase, Policy, Retention, Role, Side, Start, Summary, Volume, VolumePhase, WaitingOn, Why,
@@ -417,19 +417,52 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// Deletes a Pod, unless it is being deleted already, or its data would be lost.
+    /// Deletes a Pod, unless it is being deleted already, its data would be lost, or the quorum may
+    /// need its member. No other function plans the deletion of a member's Pod.
     fn delete_pod(&mut self, object: &MemberObject, why: Why) -> Next {
         if self.must_keep_running(object, why) {
             return Next::Idle;
         }
-        match pod(object) {
-            Some(pod) if pod.phase != PodPhase::Terminating => self.attempt(Action::DeletePod {
-                name: object.name.clone(),
-                uid: pod.uid.clone(),
-                why,
-            }),
-            _ => Next::Idle,
+        let Some(pod) = pod(object).filter(|pod| pod.phase != PodPhase::Terminating) else {
+            return Next::Idle;
+        };
+        let keeps_quorum = match why {
+            Why::Outdated
+            | Why::VolumeGrows
+            | Why::CannotStart
+            | Why::Ended
+            | Why::JoinsAnOldMembership => true,
+            // It has no vote.
+            Why::Removed => false,
+            // A user has asked for the end of this quorum.
+            Why::Hibernates | Why::ClusterDeleted | Why::Abandoned | Why::Recovers => false,
+            // The cluster serves no client yet, or a user has accepted the outage of its only voter.
+            Why::Begun | Why::OutdatedWithoutQuorum => false,
+        };
+        if keeps_quorum && !self.quorum_can_spare(object) {
+            return Next::Wait;
         }
+        self.attempt(Action::DeletePod { name: object.name.clone(), uid: pod.uid.clone(), why })
+    }
+
+    /// The quorum check of every restart: a voter that may run stops only if the others are a healthy
+    /// quorum, whatever its own health seems to be. Notes the reason if they are not.
+    fn quorum_can_spare(&mut self, object: &MemberObject) -> bool {
+        // There may be a quorum that the operator does not reach.
+        if self.facts.membership.is_none() {
+            return is_down(object);
+        }
+        let Some(verdict) = self.facts.refusal_to_stop(object) else {
+            return true;
+        };
+        let voters = self.facts.voters();
+        if voters <= 2 {
+            self.note(WaitingOn::OutageNotAccepted { member: object.name.clone(), voters });
+        } else {
+            self.explain_unhealthy_voters();
+            self.note(WaitingOn::QuorumUnsafe(Box::new(verdict)));
+        }
+        false
     }
 
     /// Notes the reason why a member does not count as healthy yet.

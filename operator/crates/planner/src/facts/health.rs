@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use quorum::{Fault, Health, MemberId, UnhealthyReason};
+use quorum::{Fault, Health, MemberId, Step, UnhealthyReason, Verdict};
 
 use super::replacement::reports_difference;
-use super::{Facts, answer, has_usable_volume, is_damaged, is_starting, is_terminating};
+use super::{Facts, answer, has_usable_volume, is_damaged, is_down, is_starting, is_terminating};
 use crate::{AlarmKind, Answer, ClusterMember, MemberObject, Pending, Pod, PodPhase, Probe};
 
 /// A Pod is deleted, created and started within this time, unless something is wrong.
@@ -140,6 +140,13 @@ impl<'a> Facts<'a> {
     pub(crate) fn must_not_restart(&self, object: &MemberObject) -> bool {
         let serves = answer(object).is_some_and(|answer| answer.good_since_ms.is_some());
         is_damaged(object) || reports_difference(object) || self.corrupt(object) && serves
+    }
+
+    /// The verdict of `quorum` if it refuses to stop this member. It is not asked about a member that
+    /// is known to be down.
+    pub(crate) fn refusal_to_stop(&self, object: &MemberObject) -> Option<Verdict> {
+        let member = self.member_of(object).filter(|_| !is_down(object))?;
+        Some(self.check_step(Step::Restart(member.id))).filter(|verdict| !verdict.allowed())
     }
 
     fn has_alarm(&self, id: MemberId, kind: AlarmKind) -> bool {

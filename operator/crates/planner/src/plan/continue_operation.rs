@@ -276,7 +276,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Notes why voters are unhealthy, and when they will be replaced.
-    fn explain_unhealthy_voters(&mut self) {
+    pub(super) fn explain_unhealthy_voters(&mut self) {
         let voters: Vec<_> = self.facts.voter_objects().collect();
         for voter in voters {
             if !self.facts.healthy(voter) {
@@ -451,7 +451,7 @@ impl<'a> Planner<'a> {
     // ---- restarting
 
     fn restart(&mut self, name: &str) -> Next {
-        let Some((object, member)) = self.object_and_member(name) else {
+        let Some((object, _)) = self.object_and_member(name) else {
             return self.finish(Outcome::NotWanted);
         };
         // Only if the replacement can start now; otherwise the two operations would replace each
@@ -481,7 +481,7 @@ impl<'a> Planner<'a> {
         }
         let healthy = self.facts.healthy(object);
         if healthy {
-            match self.may_restart(object, member) {
+            match self.may_restart(object) {
                 Next::Idle => {}
                 next => return next,
             }
@@ -491,6 +491,9 @@ impl<'a> Planner<'a> {
             }
         } else if !self.facts.dead(object) && pod(object).is_none_or(|pod| broken(pod).is_none()) {
             return self.wait_for(object);
+        } else if !self.quorum_can_spare(object) {
+            // The restart of another voter may be what brings back a healthy quorum.
+            return self.finish(Outcome::Preempted);
         }
         // Another member cannot start with this revision, or the API server rejects it. This member
         // keeps its revision, and other work continues.
@@ -519,25 +522,14 @@ impl<'a> Planner<'a> {
     /// A healthy voter restarts only while all others are healthy. If the policy never replaces
     /// failed members, `quorum` alone decides; otherwise no change would ever reach the other
     /// members.
-    pub(super) fn may_restart(&mut self, object: &MemberObject, member: &ClusterMember) -> Next {
+    pub(super) fn may_restart(&mut self, object: &MemberObject) -> Next {
         if let Some(voter) = self.facts.other_unhealthy_voter(Some(object)) {
             let stays = self.facts.policy.replace_failed_after_ms.is_none();
             if !(stays && self.facts.dead(voter)) {
                 return self.wait_for_unhealthy_voter(voter, BlockedChange::Restart);
             }
         }
-        let verdict = self.facts.check_step(Step::Restart(member.id));
-        if verdict.allowed() {
-            return self.keep_service(object);
-        }
-        if verdict.answer == quorum::Answer::Refuse(quorum::Reason::Outage) {
-            return self.wait(WaitingOn::OutageNotAccepted {
-                member: object.name.clone(),
-                voters: self.facts.voters(),
-            });
-        }
-        self.explain_unhealthy_voters();
-        self.wait(WaitingOn::QuorumUnsafe(Box::new(verdict)))
+        if self.quorum_can_spare(object) { self.keep_service(object) } else { Next::Wait }
     }
 
     pub(super) fn wait_for_unhealthy_voter(

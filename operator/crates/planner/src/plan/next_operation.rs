@@ -321,7 +321,7 @@ impl Planner<'_> {
 
     // ---- the revision
 
-    /// Restarts one voter with the target's revision: voters that do not run first, then those
+    /// Restarts one voter with the target's revision: unhealthy voters first, then those
     /// whose Pods are not ready, the leader last.
     pub(super) fn roll(&mut self) -> Next {
         let Some(target) = self.facts.target() else {
@@ -345,25 +345,31 @@ impl Planner<'_> {
             .filter(|voter| self.facts.may_have(voter, &target.revision))
             .collect();
         outdated.sort_by_key(|voter| {
-            (self.facts.healthy(voter), !is_unready(voter), self.facts.leads(voter), voter.number)
+            (
+                self.facts.healthy(voter),
+                self.facts.refusal_to_stop(voter).is_some(),
+                !is_unready(voter),
+                self.facts.leads(voter),
+                voter.number,
+            )
         });
         let Some(first) = outdated.first().copied() else {
             return self.until_healthy();
-        };
-        let Some(member) = self.facts.member_of(first) else {
-            return Next::Idle;
         };
         if self.facts.healthy(first) {
             // Not during a change of size: a cluster of two would be unavailable.
             if !settled {
                 return Next::Idle;
             }
-            match self.may_restart(first, member) {
+            match self.may_restart(first) {
                 Next::Idle => {}
                 next => return next,
             }
         } else if !self.facts.dead(first) {
             return self.wait_for(first);
+        } else if !self.quorum_can_spare(first) {
+            self.until_healthy();
+            return Next::Wait;
         }
         // This revision was rejected before. It is tried again without an operation, which would
         // end at once each time.

@@ -128,17 +128,16 @@ impl Planner<'_> {
         }
     }
 
-    /// By the rules of a restart. Notes the reason if a healthy voter may not stop.
+    /// By the rules of a restart. Notes the reason if the quorum or the Service needs the voter.
     fn may_stop(&mut self, voter: &MemberObject) -> bool {
         if self.replaces_first() || self.facts.corrupt(voter) || self.facts.must_not_restart(voter)
         {
             return false;
         }
-        match self.facts.member_of(voter) {
-            Some(member) if self.facts.healthy(voter) => {
-                matches!(self.may_restart(voter, member), Next::Idle)
-            }
-            _ => self.facts.dead(voter),
+        if self.facts.healthy(voter) {
+            matches!(self.may_restart(voter), Next::Idle)
+        } else {
+            self.facts.dead(voter) && self.quorum_can_spare(voter)
         }
     }
 

@@ -159,13 +159,28 @@ fn no_voter_is_evicted_while_the_pod_of_a_sick_one_is_ready() {
 }
 
 #[test]
+fn the_status_of_a_pod_does_not_prove_that_a_member_that_answers_is_down() {
+    let mut observed = World::healthy(3).observe();
+    outdate(&mut observed);
+    let since_ms = observed.now_ms - MINUTE;
+    let silent = Probe::Silent { since_ms, failed_since_ms: since_ms };
+    observed.members[1].probe = silent.clone();
+    report(&mut observed, 2, HANGS);
+    pod(&mut observed, 2).phase = PodPhase::Pending(planner::Pending::Image);
+    observed.members[2].revision = observed.desired.revision.clone();
+    let deletes = |observed: &Observed| {
+        matches!(checked_plan(observed).action, Some(Action::DeletePod { .. }))
+    };
+    assert!(!deletes(&observed));
+    observed.members[2].probe = silent;
+    assert!(deletes(&observed));
+}
+
+#[test]
 fn a_damaged_voter_is_not_restarted_for_a_revision() {
     let mut observed = World::healthy(3).observe();
     outdate(&mut observed);
     report(&mut observed, 2, HANGS);
-    let since_ms = observed.now_ms - MINUTE;
-    observed.members[1].probe = Probe::Silent { since_ms, failed_since_ms: since_ms };
-    pod(&mut observed, 1).node_silent = true;
     assert!(checked_plan(&observed).action.is_some(), "a restart may help a disk");
     answer(&mut observed, 2).errors.push(DAMAGED.to_owned());
     assert_eq!(checked_plan(&observed).action, None);

@@ -1,7 +1,8 @@
 //! A search through the states that a small cluster reaches while the planner acts on it.
 //!
 //! Faults: members crash, nodes stop reporting and return, volumes are lost or damaged, claims and
-//! Pods are deleted, a Pod finds no node for a while, the operator reaches no member for a while.
+//! Pods are deleted, a Pod finds no node for a while, the operator reaches no member for a while, a
+//! member votes but looks unhealthy for a while.
 //! Edits of the user: another size, another revision, a revision that cannot start or that the API
 //! server rejects, a pause, a request to recover, the deletion of a member or of the cluster. A
 //! restart of the operator is no event, because a plan depends on the observation only. `migration.rs`
@@ -35,13 +36,17 @@ use planner::{
 };
 
 use crate::migration;
-use crate::world::{DiskPhase, Event, Phase, ProbeResult, RetainedClaim, World, name, number};
+use crate::world::{
+    DiskPhase, Event, Phase, ProbeResult, RetainedClaim, Sickness, World, name, number,
+};
 
 type Planning = fn(&Observed, &Policy) -> Plan;
 
 /// Far more states than one fault and one edit reach: a search that reaches this limit does not
 /// end.
 const STATES_MAX: usize = 2_000_000;
+
+const SICKNESSES: [Sickness; 2] = [Sickness::Unreachable, Sickness::DatabaseHangs];
 
 struct Search {
     faults_max: u8,
@@ -231,6 +236,11 @@ fn events(world: &World, all: bool, next: &mut Vec<(String, World, u8, u8)>) {
             then.node_returns(number);
             next.push((format!("{number}'s node reports again"), then, 0, 0));
         }
+        if world.members[&number].sickness.is_some() {
+            let mut then = world.clone();
+            then.set_sickness(number, None);
+            next.push((format!("{number} recovers"), then, 0, 0));
+        }
         if world.members[&number].no_capacity {
             let mut then = world.clone();
             then.members.get_mut(&number).unwrap().no_capacity = false;
@@ -268,6 +278,11 @@ fn end_interruptions(world: &mut World) {
     for member in world.members.values_mut() {
         member.no_capacity = false;
     }
+    for number in world.members.keys().copied().collect::<Vec<_>>() {
+        if world.members[&number].sickness.is_some() {
+            world.set_sickness(number, None);
+        }
+    }
 }
 
 fn prepare(mut world: World) -> World {
@@ -298,6 +313,7 @@ fn faults(world: &World, next: &mut Vec<(String, World, u8, u8)>) {
         then.cut_off = Some(then.now);
         next.push(("the operator reaches no member".to_owned(), then, 1, 0));
     }
+    let has_sick_member = world.members.values().any(|member| member.sickness.is_some());
     for (number, member) in &world.members {
         let mut fault = |event: &str, change: &dyn Fn(&mut World)| {
             let mut then = world.clone();
@@ -309,6 +325,13 @@ fn faults(world: &World, next: &mut Vec<(String, World, u8, u8)>) {
         }
         if member.pod.as_ref().map(|pod| pod.phase) == Some(Phase::Running) {
             fault("has its pod deleted", &|world| world.delete_pod(*number));
+        }
+        // The first sick member is no fault but a start of its own, so that a fault can follow it.
+        if member.sickness.is_none() && world.up(*number) && has_sick_member {
+            for sickness in SICKNESSES {
+                let event = format!("is sick: {sickness:?}");
+                fault(&event, &|world| world.set_sickness(*number, Some(sickness)));
+            }
         }
         if member.pod.is_some() {
             fault("loses its pod", &|world| world.lose_pod(*number));
@@ -650,6 +673,19 @@ fn the_plan_never_loses_the_quorum_of_three_voters() {
     search_all(&Search::of(1, 1, 5), vec![World::healthy(3)]);
 }
 
+/// With one more fault, the quorum needs the vote of the sick voter.
+#[test]
+fn the_plan_never_stops_a_sick_voter_that_the_quorum_needs() {
+    search_all(&Search::of(1, 1, 3), vec![with_a_sick_voter(Sickness::Unreachable)]);
+    search_separately(3, &with_a_sick_voter(Sickness::DatabaseHangs));
+}
+
+fn with_a_sick_voter(sickness: Sickness) -> World {
+    let mut world = World::healthy(3);
+    world.set_sickness(1, Some(sickness));
+    world
+}
+
 #[test]
 fn the_plan_never_loses_the_quorum_of_five_voters() {
     search_separately(5, &World::healthy(5));
@@ -798,6 +834,20 @@ fn treats_unreachable_members_as_stopped(observed: &Observed, policy: &Policy) -
     plan(&altered, policy)
 }
 
+/// Takes an outdated member that looks unhealthy for one that does not run.
+fn treats_unhealthy_members_as_down(observed: &Observed, policy: &Policy) -> Plan {
+    let mut altered = observed.clone();
+    for member in &mut altered.members {
+        if let (Pod::Present(pod), Probe::Silent { .. }) = (&mut member.pod, &member.probe)
+            && matches!(pod.phase, PodPhase::Running { .. })
+            && pod.revision != observed.desired.revision
+        {
+            pod.phase = PodPhase::Pending(Pending::Starting);
+        }
+    }
+    plan(&altered, policy)
+}
+
 /// Ignores that the claim of a running member is being deleted.
 fn ignores_deleted_claims(observed: &Observed, policy: &Policy) -> Plan {
     let mut altered = observed.clone();
@@ -870,6 +920,17 @@ fn the_model_detects_incorrect_planners() {
         let violation = search.run(start).violation;
         let violation = violation.unwrap_or_else(|| panic!("{name}: not detected"));
         println!("{name}:\n{violation}\n");
+    }
+}
+
+#[test]
+fn the_model_and_the_check_detect_the_stop_of_a_sick_voter() {
+    for (checked, text) in [(false, "the quorum is lost"), (true, "are a healthy quorum")] {
+        let planning = treats_unhealthy_members_as_down;
+        let search = Search { planning, checked, ..Search::of(1, 1, 3) };
+        let violation = search.run(with_a_sick_voter(Sickness::Unreachable)).violation;
+        let violation = violation.unwrap_or_default();
+        assert!(violation.ends_with(text), "{text}: {violation}");
     }
 }
 

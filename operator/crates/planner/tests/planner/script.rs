@@ -12,7 +12,7 @@ use planner::{
 
 use crate::world::{
     Disk, DiskPhase, HOUR, MINUTE, MISSING_CLASS, NO_MEMBER, OWN, Phase, Resizer, RetainedClaim,
-    World, id, name, number,
+    Sickness, World, id, name, number,
 };
 
 /// The time that passes in one step while there is nothing to do.
@@ -380,12 +380,9 @@ impl Scenario {
             }
             "term" => world.members.get_mut(&target()).unwrap().term = words[1].parse().unwrap(),
             "behind" => world.members.get_mut(&target()).unwrap().caught_up = false,
-            "fail-disk" => {
-                world.failing_disks.insert(target());
-            }
-            "repair-disk" => {
-                world.failing_disks.remove(&target());
-            }
+            "fail-disk" => world.set_sickness(target(), Some(Sickness::DatabaseHangs)),
+            "unreachable" => world.set_sickness(target(), Some(Sickness::Unreachable)),
+            "repair-disk" | "reachable" => world.set_sickness(target(), None),
             "corrupt" => {
                 world.alarms.insert((target(), AlarmKind::Corrupt));
             }

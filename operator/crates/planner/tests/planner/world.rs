@@ -51,8 +51,6 @@ pub(crate) struct World {
     pub isolated: BTreeSet<String>,
     /// Revisions whose members serve, but not the operator.
     pub locks_out: BTreeSet<String>,
-    /// Members that serve reads and whose Pods are ready, but that report an error of their disk.
-    pub failing_disks: BTreeSet<u64>,
     pub versions: BTreeMap<String, Version>,
     /// Members that the operator did not add.
     pub unknown_members: Vec<Role>,
@@ -115,6 +113,7 @@ pub(crate) struct Member {
     pub kubelet_dead: bool,
     /// Its process is blocked.
     pub hangs: bool,
+    pub sickness: Option<Sickness>,
     /// The node that its Pod runs on. `None`: a node without other members.
     pub node: Option<String>,
     /// No node has capacity for its Pod.
@@ -128,6 +127,15 @@ pub(crate) struct Member {
     pub since: u64,
     pub db_size: u64,
     pub db_in_use: u64,
+}
+
+/// Why a member looks unhealthy, although it votes and its Pod is ready. A new Pod does not end it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Sickness {
+    /// The operator does not reach it. Its peers do.
+    Unreachable,
+    /// Its database hangs, which it reports. Its log works.
+    DatabaseHangs,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -305,7 +313,6 @@ impl World {
             bad_gates: BTreeSet::new(),
             isolated: BTreeSet::new(),
             locks_out: BTreeSet::new(),
-            failing_disks: BTreeSet::new(),
             versions: BTreeMap::from([("r1".to_owned(), version)]),
             unknown_members: Vec::new(),
             cut_off: None,
@@ -386,6 +393,10 @@ impl World {
     fn has_revision_in(&self, number: u64, revisions: &BTreeSet<String>) -> bool {
         let pod = self.members.get(&number).and_then(|m| m.pod.as_ref());
         pod.is_some_and(|pod| revisions.contains(&pod.revision))
+    }
+
+    fn is_unreachable(&self, number: u64) -> bool {
+        self.members.get(&number).is_some_and(|m| m.sickness == Some(Sickness::Unreachable))
     }
 
     /// It runs, and can connect to its peers.
@@ -507,7 +518,8 @@ impl World {
             let up = self.up(number);
             let peer = self.config.get(&number).copied();
             let probed = match (up, leads && peer.is_some() && self.connected(number)) {
-                (true, true) if self.failing_disks.contains(&number) => ProbeResult::Bad,
+                _ if self.is_unreachable(number) => ProbeResult::Silent,
+                (true, true) if self.members[&number].sickness.is_some() => ProbeResult::Bad,
                 (true, true) => ProbeResult::Good,
                 (true, false) => ProbeResult::Bad,
                 (false, _) => ProbeResult::Silent,
@@ -609,7 +621,7 @@ impl World {
                     Phase::Stuck(why) => PodPhase::Pending(pending(why)),
                     Phase::Running => PodPhase::Running {
                         ready: (member.probed == ProbeResult::Good
-                            || self.failing_disks.contains(&number))
+                            || member.sickness.is_some() && self.up(number) && self.has_quorum())
                             && !self.bad_gates.contains(&pod.revision),
                     },
                     Phase::Crashing => PodPhase::CrashLooping { restarts: 6 },
@@ -679,9 +691,7 @@ impl World {
                     id: id(number),
                     cluster_id: self.cluster_id,
                     errors: Vec::from_iter(
-                        self.failing_disks
-                            .get(&number)
-                            .map(|_| "its disk does not answer".to_owned()),
+                        member.sickness.map(|_| "its disk does not answer".to_owned()),
                     ),
                     commit_stall: None,
                     warnings: Vec::new(),
@@ -700,7 +710,11 @@ impl World {
     }
 
     fn membership(&self) -> Option<Membership> {
-        let answers = |number| self.up(number) && !self.has_revision_in(number, &self.locks_out);
+        let answers = |number| {
+            self.up(number)
+                && !self.is_unreachable(number)
+                && !self.has_revision_in(number, &self.locks_out)
+        };
         let mut polled = self.voters().filter(|number| *number < ETCD || self.polls_etcd());
         let is_reached = self.cut_off.is_none() && polled.any(answers);
         let leader = self.leader.filter(|_| is_reached)?;
@@ -1332,6 +1346,13 @@ impl World {
         self.update();
     }
 
+    pub(crate) fn set_sickness(&mut self, number: u64, sickness: Option<Sickness>) {
+        if let Some(member) = self.members.get_mut(&number) {
+            member.sickness = sickness;
+        }
+        self.update();
+    }
+
     pub(crate) fn node_returns(&mut self, number: u64) {
         if let Some(member) = self.members.get_mut(&number) {
             member.silent = false;
@@ -1547,7 +1568,8 @@ impl World {
             let age = self.now.saturating_sub(member.since) / 1000;
             let silent = if member.silent { "/silent" } else { "" };
             let disk = if member.volume.is_none() { "/nodisk" } else { "" };
-            words.push(format!("{number}:{role}{pod}{probed}{age}{silent}{disk}"));
+            let sick = member.sickness.map_or(String::new(), |sickness| format!("/{sickness:?}"));
+            words.push(format!("{number}:{role}{pod}{probed}{age}{silent}{disk}{sick}"));
         }
         for (number, peer) in self.config.range(ETCD..) {
             let process = self.process(*number).map(|process| process.probed);
@@ -1623,6 +1645,7 @@ impl Member {
             silent: false,
             kubelet_dead: false,
             hangs: false,
+            sickness: None,
             node: None,
             no_capacity: false,
             unobserved: false,
