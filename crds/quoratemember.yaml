@@ -333,7 +333,7 @@ spec:
                     description: Additional settings of the Pod.
                     properties:
                       affinity:
-                        description: 'Affinity of the Pods. Default: members prefer nodes without another member of the cluster.'
+                        description: Affinity of the Pods. Unless it has podAntiAffinity, members prefer nodes without another member of the cluster.
                         properties:
                           nodeAffinity:
                             properties:

@@ -70,7 +70,7 @@ spec:
                 description: Additional settings of the Pods. A volume named scratch replaces the emptyDir that holds one copy of the database.
                 properties:
                   affinity:
-                    description: 'Affinity of the Pods. Default: members prefer nodes without another member of the cluster.'
+                    description: Affinity of the Pods. Unless it has podAntiAffinity, members prefer nodes without another member of the cluster.
                     properties:
                       nodeAffinity:
                         properties:

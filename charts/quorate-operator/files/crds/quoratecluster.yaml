@@ -1206,7 +1206,7 @@ spec:
                 description: Additional settings of the Pods. A change restarts the members one by one, the leader last.
                 properties:
                   affinity:
-                    description: 'Affinity of the Pods. Default: members prefer nodes without another member of the cluster.'
+                    description: Affinity of the Pods. Unless it has podAntiAffinity, members prefer nodes without another member of the cluster.
                     properties:
                       nodeAffinity:
                         properties:
@@ -5289,7 +5289,7 @@ spec:
                         description: Additional settings of the Pod.
                         properties:
                           affinity:
-                            description: 'Affinity of the Pods. Default: members prefer nodes without another member of the cluster.'
+                            description: Affinity of the Pods. Unless it has podAntiAffinity, members prefer nodes without another member of the cluster.
                             properties:
                               nodeAffinity:
                                 properties:

@@ -351,7 +351,7 @@ pub struct PodTemplate {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
 
-    /// Affinity of the Pods. Default: members prefer nodes without another member of the cluster.
+    /// Affinity of the Pods. Unless it has podAntiAffinity, members prefer nodes without another member of the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
 

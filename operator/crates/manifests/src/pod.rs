@@ -169,9 +169,7 @@ pub fn pod(
                     .map(|secret| LocalObjectReference { name: secret.name.clone() })
                     .collect::<Vec<_>>(),
             ),
-            affinity: Some(
-                overrides.affinity.clone().unwrap_or_else(|| node_anti_affinity(cluster)),
-            ),
+            affinity: Some(affinity(cluster, overrides)),
             topology_spread_constraints: some(
                 overrides
                     .topology_spread_constraints
@@ -609,24 +607,27 @@ fn probe(path: &str) -> Probe {
     }
 }
 
+/// The user's affinity. One that only selects a pool of nodes must not put all members on one of them,
+/// so the default stays unless the user sets `podAntiAffinity`.
+fn affinity(cluster: &QuorateCluster, overrides: &PodTemplate) -> Affinity {
+    let mut affinity = overrides.affinity.clone().unwrap_or_default();
+    affinity.pod_anti_affinity.get_or_insert_with(|| node_anti_affinity(cluster));
+    affinity
+}
+
 /// Members prefer nodes without another member. This is no requirement, so that a single node
 /// suffices.
-fn node_anti_affinity(cluster: &QuorateCluster) -> Affinity {
-    Affinity {
-        pod_anti_affinity: Some(PodAntiAffinity {
-            preferred_during_scheduling_ignored_during_execution: Some(vec![
-                WeightedPodAffinityTerm {
-                    weight: 100,
-                    pod_affinity_term: PodAffinityTerm {
-                        topology_key: "kubernetes.io/hostname".to_owned(),
-                        label_selector: Some(remaining_members(cluster)),
-                        ..PodAffinityTerm::default()
-                    },
-                },
-            ]),
-            ..PodAntiAffinity::default()
-        }),
-        ..Affinity::default()
+fn node_anti_affinity(cluster: &QuorateCluster) -> PodAntiAffinity {
+    PodAntiAffinity {
+        preferred_during_scheduling_ignored_during_execution: Some(vec![WeightedPodAffinityTerm {
+            weight: 100,
+            pod_affinity_term: PodAffinityTerm {
+                topology_key: "kubernetes.io/hostname".to_owned(),
+                label_selector: Some(remaining_members(cluster)),
+                ..PodAffinityTerm::default()
+            },
+        }]),
+        ..PodAntiAffinity::default()
     }
 }
 

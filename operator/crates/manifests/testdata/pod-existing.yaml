@@ -35,6 +35,14 @@ spec:
             operator: In
             values:
             - ssd
+    podAntiAffinity:
+      preferredDuringSchedulingIgnoredDuringExecution:
+      - podAffinityTerm:
+          labelSelector:
+            matchLabels:
+              quorate.dev/cluster: orders
+          topologyKey: kubernetes.io/hostname
+        weight: 100
   automountServiceAccountToken: false
   containers:
   - args:

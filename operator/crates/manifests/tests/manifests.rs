@@ -171,6 +171,24 @@ fn a_certificate_has_the_names_of_services_and_pods() {
     assert_eq!(others[others.len() - 4..], expected);
 }
 
+#[test]
+fn only_an_anti_affinity_of_the_user_replaces_the_default_one() {
+    let affinity = |set: &str| {
+        let cluster = cluster(&format!(
+            "{{version: 0.1.0, storage: {{size: 1Gi}}, podTemplate: {{affinity: {set}}}}}"
+        ));
+        let pod = pod(&cluster, &member(&cluster, 0), &settings(DNS), &Begin::New, false);
+        json!(pod.spec.and_then(|spec| spec.affinity))
+    };
+    let default = &affinity("null")["podAntiAffinity"];
+    assert!(default.to_string().contains("kubernetes.io/hostname"), "{default}");
+    for other in ["nodeAffinity", "podAffinity"] {
+        let both = json!({other: {}, "podAntiAffinity": default});
+        assert_eq!(affinity(&format!("{{{other}: {{}}}}")), both);
+    }
+    assert_eq!(affinity("{podAntiAffinity: {}}"), json!({"podAntiAffinity": {}}));
+}
+
 /// The scheduler must ignore the member that is replaced. Otherwise it could place the new member
 /// next to another one.
 #[test]
