@@ -15,6 +15,9 @@ use crate::kubernetes::pod_user::settings_in;
 use crate::kubernetes::requests::MANAGER;
 use crate::observe::default_image::record;
 
+/// The UID of an owner that does not exist yet. Only a dry run has it, so no garbage collector sees it.
+const NO_UID: &str = "00000000-0000-0000-0000-000000000000";
+
 /// Creates the Pod of a member.
 pub(super) async fn ensure_pod(
     act: &Act<'_>,
@@ -65,10 +68,11 @@ pub(super) async fn ensure_pod(
 pub(super) async fn try_pod(act: &Act<'_>, member: &QuorateMember) -> Result<Done, Error> {
     let name = member.name_any();
     let begin = joins(act, &name, None);
-    let mut pod =
-        manifests::pod(&act.objects.cluster, member, &pod_settings(act).await?, &begin, false);
-    // The object of a new member has no UID yet.
-    pod.metadata.owner_references = None;
+    // Policies commonly reject Pods without an owner, and the object of a new member has no UID yet.
+    let mut member = member.clone();
+    member.metadata.uid.get_or_insert_with(|| NO_UID.to_owned());
+    let pod =
+        manifests::pod(&act.objects.cluster, &member, &pod_settings(act).await?, &begin, false);
     let params = PostParams { dry_run: true, field_manager: Some(MANAGER.to_owned()) };
     match act.api::<Pod>().create(&params, &pod).await {
         Ok(_) => Ok(Done::Yes),

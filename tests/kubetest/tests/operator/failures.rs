@@ -11,6 +11,7 @@ use crate::plugin::{User, stderr};
 use crate::world::{World, whole, world};
 use crate::writer::Writer;
 
+mod admission;
 mod damage;
 mod hung_disks;
 mod others;

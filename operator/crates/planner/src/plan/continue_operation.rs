@@ -416,8 +416,8 @@ impl<'a> Planner<'a> {
 
     // ---- replacing
 
-    /// A failed member is removed first, and so is one whose Pod cannot finish terminating. A
-    /// healthy one is removed after its replacement was promoted.
+    /// A failed member is removed before its replacement joins, and so is one whose Pod cannot finish
+    /// terminating. A healthy one is removed after its replacement was promoted.
     fn replace_member(&mut self, old: &str, new: &str, why: Replace) -> Next {
         let names = [new.to_owned()];
         let Some((object, member)) = self.object_and_member(old) else {
@@ -427,7 +427,10 @@ impl<'a> Planner<'a> {
             };
         };
         if self.facts.dead(object) {
-            return self.remove_dead(object, member);
+            return match self.admit_successor(object, new, why) {
+                Next::Idle => self.remove_dead(object, member),
+                next => next,
+            };
         }
         if !self.facts.serves(object) {
             return self.wait_for(object);
@@ -446,6 +449,27 @@ impl<'a> Planner<'a> {
             Next::Idle => self.remove_voter(object, member),
             next => next,
         }
+    }
+
+    /// Creates the object of the new member, which includes a dry run of its Pod, so that a failed
+    /// voter is not removed without a successor: it may still return. `Idle` if that has succeeded, or
+    /// if the removal is of use by itself.
+    fn admit_successor(&mut self, old: &MemberObject, new: &str, why: Replace) -> Next {
+        let is_wanted = why.is_voluntary() || why == Replace::Corrupt || old.deletion_requested;
+        let raises_tolerance = self.facts.voters().is_multiple_of(2)
+            || self.facts.other_unhealthy_voter(Some(old)).is_some();
+        // The old member's Pod or object may be what fills the quota.
+        let frees_quota = self.facts.observed.failed.iter().any(|failed| {
+            matches!(&failed.action, Action::EnsureMemberObject { name, .. } if name == new)
+                && failed.why.contains("exceeded quota")
+                && (pod(old).is_some() || !failed.rejected)
+        });
+        // An ephemeral member cannot return with its data, and its successor tries no new revision.
+        let is_exempt = is_wanted || raises_tolerance || frees_quota || self.facts.is_ephemeral();
+        if is_exempt || self.facts.object(new).is_some() {
+            return Next::Idle;
+        }
+        self.ensure_object(new, number_in(new).unwrap_or_default(), false)
     }
 
     // ---- restarting

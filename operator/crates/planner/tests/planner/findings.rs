@@ -177,6 +177,21 @@ fn the_status_of_a_pod_does_not_prove_that_a_member_that_answers_is_down() {
 }
 
 #[test]
+fn a_failed_voter_whose_pod_fills_the_quota_is_removed_before_its_successor_is_admitted() {
+    let mut world = World::healthy(3);
+    world.damage_disk(2);
+    world.advance(20 * MINUTE);
+    let next = |world: &World| checked_plan(&world.observe()).action.expect("there is an action");
+    world.act(&next(&world)).expect("the replacement is recorded");
+    let action = next(&world);
+    assert!(matches!(action, Action::EnsureMemberObject { .. }), "{action}");
+    let why = "pods \"x-3\" is forbidden: exceeded quota: few, requested: pods=1".to_owned();
+    let at_ms = world.now;
+    world.failed.push(planner::FailedAction { action, at_ms, failures: 1, rejected: true, why });
+    assert!(matches!(next(&world), Action::MemberRemove { .. }));
+}
+
+#[test]
 fn a_damaged_voter_is_not_restarted_for_a_revision() {
     let mut observed = World::healthy(3).observe();
     outdate(&mut observed);
