@@ -100,6 +100,10 @@ fn close(schema: &mut Value) {
 
 fn definition(crd: &CustomResourceDefinition) -> Value {
     let mut value = serde_json::to_value(crd).expect("a generated definition has a JSON form");
+    // Deleting a definition deletes all its objects, so Argo CD and Flux must keep it, as Helm does.
+    let annotations = &mut value["metadata"]["annotations"];
+    annotations["argocd.argoproj.io/sync-options"] = json!("Prune=false,Delete=false");
+    annotations["kustomize.toolkit.fluxcd.io/prune"] = json!("disabled");
     if let Some(versions) = value.pointer_mut("/spec/versions").and_then(Value::as_array_mut) {
         for version in versions {
             if let Some(schema) = version.pointer_mut("/schema/openAPIV3Schema") {

@@ -14,6 +14,7 @@ use testkit::{report_skipped_test, tool};
 
 use crate::world::{Ns, World, workspace, world};
 
+mod crd_deletion;
 mod image_policy;
 mod released_values;
 pub(crate) mod switches;

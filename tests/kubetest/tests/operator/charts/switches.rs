@@ -231,7 +231,7 @@ const OPERATOR: &[Switch] = &[
         &[],
         "ValidatingAdmissionPolicyBinding",
         "/spec/policyName",
-        r#"["default-all-deletion"]"#,
+        r#"["default-all-crds", "default-all-deletion"]"#,
     ),
     ("metrics.service.enabled=false", &[], "Service", "/metadata/name", "[]"),
     ("metrics.service.enabled=false", &[], "Pod", "/metadata/name", "[]"),
