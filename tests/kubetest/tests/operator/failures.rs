@@ -15,6 +15,7 @@ mod admission;
 mod damage;
 mod hung_disks;
 mod others;
+mod sick_voter;
 
 fn claim_uid(cluster: &Cluster, member: &str) -> String {
     let name = format!("data-{member}");

@@ -99,6 +99,8 @@ struct Shared {
     /// Addresses with a proxy.
     addresses: Mutex<BTreeSet<String>>,
     calls: Mutex<Vec<Call>>,
+    /// The address of a member that answers no operator.
+    unreachable: Mutex<Option<String>>,
 }
 
 impl MemberProxy {
@@ -111,6 +113,7 @@ impl MemberProxy {
                 gates: Mutex::default(),
                 addresses: Mutex::default(),
                 calls: Mutex::default(),
+                unreachable: Mutex::default(),
             }),
             listeners: Arc::default(),
         }
@@ -119,6 +122,11 @@ impl MemberProxy {
     /// Records the calls of an operator process in its API proxy.
     pub(crate) fn attach(&self, process: u32, gate: Arc<Gate>) {
         self.shared.gates.lock().expect("the mutex is not poisoned").insert(process, gate);
+    }
+
+    /// Calls of operators to the member with this address get no response, as behind a firewall.
+    pub(crate) fn drop_operator_calls(&self, address: Option<String>) {
+        *self.shared.unreachable.lock().expect("the mutex is not poisoned") = address;
     }
 
     /// Recorded calls, in order.
@@ -246,7 +254,13 @@ impl Shared {
             let gate = Arc::clone(&gate);
             let sender = sender.clone();
             let address = address.clone();
-            async move { shared.call(request, sender, &address, process, &gate).await }
+            let unreachable = self.unreachable.lock().expect("the mutex is not poisoned").clone();
+            async move {
+                if unreachable.as_ref() == Some(&address) {
+                    std::future::pending::<()>().await;
+                }
+                shared.call(request, sender, &address, process, &gate).await
+            }
         });
         let front = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
             .serve_connection(TokioIo::new(stream), service);

@@ -13,7 +13,7 @@ use crate::world::{World, workspace};
 /// A delay that outlasts every test.
 pub(crate) const HANGS_MS: i64 = 3_600_000;
 
-/// The disks of the members `q-0` to `q-2`.
+/// The disks of the members `q-0` to `q-3`.
 pub(crate) struct SlowDisks {
     dir: PathBuf,
 }
@@ -21,16 +21,21 @@ pub(crate) struct SlowDisks {
 impl SlowDisks {
     /// Adds an image with this name, and selects it in `spec`.
     pub(crate) fn install(world: &World, image: &str, spec: &mut Value) -> Self {
+        Self::install_for(world, image, "", spec)
+    }
+
+    /// The same, but only the files whose paths end with `files` become slow.
+    pub(crate) fn install_for(world: &World, image: &str, files: &str, spec: &mut Value) -> Self {
         let dir = world.dir().join(image);
         fs::create_dir_all(&dir).expect("the test directory is writable");
         let source = workspace().join("tests/testkit/src/sync.c");
         run(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&dir.join("so"), &source]));
-        for member in ["q-0", "q-1", "q-2"] {
+        for member in ["q-0", "q-1", "q-2", "q-3"] {
             fs::write(dir.join(member), [0; 8]).expect("the test directory is writable");
         }
         // The first argument is the name of the member.
         let script = format!(
-            "#!/bin/sh\nexport LD_PRELOAD='{0}/so' SYNC_DELAY_FILE='{0}'/\"${{1#--name=}}\" SYNC_DELAY_OF=\nexec '{1}' \"$@\"\n",
+            "#!/bin/sh\nexport LD_PRELOAD='{0}/so' SYNC_DELAY_FILE='{0}'/\"${{1#--name=}}\" SYNC_DELAY_OF='{files}'\nexec '{1}' \"$@\"\n",
             dir.display(),
             testkit::quorate().display()
         );
