@@ -36,6 +36,8 @@ pub(crate) struct Peer {
     contact: Mutex<Contact>,
     paused: AtomicBool,
     stopped: AtomicBool,
+    /// Whether the last stream that the peer has opened came from Quorate; false before the first.
+    pub(crate) runs_quorate: AtomicBool,
     /// Notified when the peer has sent a request: its streams are then dialled immediately. One for
     /// each stream.
     pub(crate) redial: [Notify; 2],
@@ -80,6 +82,7 @@ impl Peer {
             contact: Mutex::default(),
             paused: AtomicBool::new(false),
             stopped: AtomicBool::new(false),
+            runs_quorate: AtomicBool::new(false),
             redial: [Notify::new(), Notify::new()],
             probe: Mutex::new(Probe::default()),
             sockets: Mutex::default(),

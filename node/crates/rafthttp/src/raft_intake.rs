@@ -303,6 +303,7 @@ fn open_stream(
         tracing::warn!(%from, "rejected a stream that is addressed to another member");
         return Err(refuse(StatusCode::PRECONDITION_FAILED, "to field mismatch"));
     }
+    peer.runs_quorate.store(headers.contains_key(header::PROCESS), Ordering::Relaxed);
     peer.dial_now();
     let interval = intake.config.timeouts.heartbeat();
     Ok(StreamWriterBody::attach(peer, kind, interval))

@@ -2,6 +2,7 @@
 
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use raftpb::{MemberId, Message, MessageType};
@@ -277,6 +278,11 @@ impl Handle {
     pub fn active_since(&self, id: MemberId) -> Option<Instant> {
         let peer = self.parts.peers.find(id)?;
         (!peer.remote).then(|| peer.active_since()).flatten()
+    }
+
+    /// Whether a peer ran Quorate when it last connected. False if it has not connected yet.
+    pub fn runs_quorate(&self, id: MemberId) -> bool {
+        self.parts.peers.find(id).is_some_and(|peer| peer.runs_quorate.load(Ordering::Relaxed))
     }
 
     /// The present state of all peers and remotes, for metrics, status and the log.

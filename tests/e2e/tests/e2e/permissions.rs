@@ -7,7 +7,7 @@
 
 mod behind;
 mod calls;
-mod network;
+pub(crate) mod network;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

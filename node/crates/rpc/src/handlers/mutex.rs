@@ -14,6 +14,10 @@
 //! that is the oldest stays so until it is deleted. But a member that is catching up may not have
 //! applied that deletion yet, so **confirming** reads the key after a read index.
 //!
+//! **Withdrawing** must not delete a key that a repeated call has taken over. A Quorate member writes
+//! such a key again, which makes the deletion fail. etcd leaves no trace, so next to etcd the deletion
+//! spares the key that holds the lock, and is given up before the call returns its error.
+//!
 //! - [`requests`]: the keys and the transactions.
 //! - [`watcher`], [`waiting`]: keep one queue for each lock up to date.
 //! - [`mod@retry`]: repeats a step across a change of the raft leader.
@@ -81,6 +85,8 @@ struct Acquisition {
     user: String,
     contender: Contender,
     share: Share,
+    /// Whether a voter may have run etcd when the call began.
+    began_next_to_etcd: bool,
     _memory: LockMemory,
 }
 
@@ -102,6 +108,7 @@ pub(super) async fn acquire(
     let contender = Contender::new(name, lease, value);
     let acquisition = Acquisition {
         share: Share::of(&context.shared.locks.claims, contender.key.clone()),
+        began_next_to_etcd: !member.peers.all_voters_run_quorate(),
         context,
         credentials,
         user,
@@ -156,11 +163,12 @@ impl Acquisition {
                 let created = acquired.created;
                 let send = || answer.send(Ok(acquired)).is_ok();
                 self.share.grant(created, send);
-                self.withdraw().await;
+                self.withdraw(Instant::now() + WITHDRAW_WAIT).await;
             }
             Err(status) => {
-                let mut withdraw = std::pin::pin!(self.withdraw());
-                let is_late = tokio::time::timeout(WITHDRAW_WAIT, &mut withdraw).await.is_err();
+                let deadline = Instant::now() + WITHDRAW_WAIT;
+                let mut withdraw = std::pin::pin!(self.withdraw(deadline));
+                let is_late = tokio::time::timeout_at(deadline.into(), &mut withdraw).await.is_err();
                 let _ = answer.send(Err(status));
                 if is_late {
                     withdraw.await;
@@ -285,26 +293,37 @@ impl Acquisition {
     }
 
     /// Ends the call, and deletes the key if no call has returned it or still waits with it.
-    async fn withdraw(&self) {
+    async fn withdraw(&self, deadline: Instant) {
         let Some(claim) = self.share.leave() else {
             return;
         };
-        let attempt = || async {
-            let _permit = self.context.shared.locks.writes.acquire().await;
-            let delete = self.contender.withdraw(claim.modified);
-            write_as(&self.context, &claim.user, delete).await
-        };
-        let withdrawn = Box::pin(retry(&self.context, None, attempt)).await;
-        if let Ok(response) = &withdrawn {
-            self.audit_withdrawal(response);
-        }
-        if let Err(status) = withdrawn {
-            tracing::debug!(
+        let attempt = || self.delete(&claim, deadline);
+        match Box::pin(retry(&self.context, None, attempt)).await {
+            Ok(response) => self.audit_withdrawal(&response),
+            Err(status) => tracing::debug!(
                 lease = format!("{:x}", self.contender.lease),
                 error = status.message,
                 "the key of an abandoned Lock or Campaign call stays until its lease ends"
-            );
+            ),
         }
+    }
+
+    /// One attempt of [`Acquisition::withdraw`]. `deadline` applies only next to etcd.
+    async fn delete(&self, claim: &Claim, deadline: Instant) -> Result<pb::TxnResponse, Status> {
+        let context = &self.context;
+        let _permit = context.shared.locks.writes.acquire().await;
+        // The proposal of a member that is cut off could arrive at any later time.
+        context.raft_client.confirm_leader().await?;
+        if !self.began_next_to_etcd && context.member.peers.all_voters_run_quorate() {
+            return write_as(context, &claim.user, self.contender.withdraw(claim.modified)).await;
+        }
+        let late = || Status::new(Code::Aborted, "an etcd member may have taken the key over");
+        if Instant::now() >= deadline {
+            return Err(late());
+        }
+        let delete = self.contender.withdraw_unless_oldest(claim.created, claim.modified);
+        let deleted = write_as(context, &claim.user, delete);
+        tokio::time::timeout_at(deadline.into(), deleted).await.map_err(|_| late())?
     }
 
     /// The line of the call, which has the caller and the same lease, can precede this deletion.
@@ -313,7 +332,7 @@ impl Acquisition {
         let key = std::slice::from_ref(&self.contender.key);
         let subject = audit::subjects::deletion(key).of_lease(self.contender.lease);
         if log.config.policy.selects(&subject) {
-            let deleted = Some(response.succeeded.into());
+            let deleted = Some(requests::is_withdrawn(response).into());
             let outcome = audit::Outcome { deleted, ..at_revision(&response.header) };
             log.add_own("LockAbandoned", &subject, outcome);
         }

@@ -314,7 +314,7 @@ impl RaftClient {
     }
 
     /// Waits until a quorum has confirmed the leader, however far the applier is behind.
-    pub(crate) async fn confirm_leader(&self) -> Result<(), api::Error> {
+    pub async fn confirm_leader(&self) -> Result<(), api::Error> {
         self.read(Until::Confirmed).await
     }
 

@@ -110,6 +110,18 @@ impl Peers {
         self.handle.active_since(id)
     }
 
+    /// Whether a member ran Quorate when it last connected. Unlike [`Peers::program`], it sends no
+    /// request. False for a member that has not connected since this one started.
+    pub fn runs_quorate(&self, id: MemberId) -> bool {
+        id == self.id || self.handle.runs_quorate(id)
+    }
+
+    /// Whether [`Peers::runs_quorate`] holds for every voter.
+    pub fn all_voters_run_quorate(&self) -> bool {
+        let cluster = self.state.get().cluster.get();
+        cluster.members().all(|member| member.is_learner || self.runs_quorate(member.id))
+    }
+
     /// Why a member is not connected; `None` if it is.
     pub(crate) fn why_not_connected(&self, id: MemberId) -> Option<String> {
         let peers = self.handle.peers();

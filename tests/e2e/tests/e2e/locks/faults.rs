@@ -9,8 +9,11 @@ use testkit::{Cluster, Kind, Member, Process, Spec, eventually, metric, report_s
 use tonic::Code;
 
 use super::compared::{next, observe};
+use super::crowd::lock_bytes;
 use super::{Client, LONG, MISSING, TIMEOUT, text, unknown};
 use crate::leases::move_leader;
+use crate::membership::id_of;
+use crate::permissions::network::Network;
 
 /// What the clients of one lock share.
 #[derive(Default)]
@@ -65,6 +68,66 @@ fn a_lock_has_one_holder_in_a_mixed_cluster_whose_leader_is_killed() {
     waiter.ok();
     let second = next(&mut observer).expect("the stream continues");
     assert_eq!(second.and_then(|response| response.kv).expect("a leader").value, "second");
+}
+
+/// etcd takes a key over without writing it, so the first member cannot see that the key is in use.
+#[test]
+fn an_abandoned_call_does_not_delete_the_key_of_its_repetition_at_etcd() {
+    let spec = Spec { kinds: vec![Kind::Quorate, Kind::Etcd, Kind::Etcd], flags: Vec::new() };
+    let Some(mut cluster) = Cluster::prepare(&spec) else {
+        return report_skipped_test("locks_repeated", MISSING);
+    };
+    let mut network = Network::new();
+    cluster.members.iter_mut().for_each(|member| network.attach(member));
+    cluster.start_all();
+    move_leader(&cluster, 1);
+    let first = &cluster.members[0];
+    let id = id_of(&cluster.etcdctl(), &first.peer_url);
+    let quorate = Client::of(first);
+    let etcd = Client::of(&cluster.members[1]);
+    let wait_until_idle = || {
+        eventually("the end of all calls", TIMEOUT, || {
+            let bytes = lock_bytes(first);
+            (bytes == 0).then_some(()).ok_or(format!("{bytes} bytes"))
+        });
+    };
+    etcd.grant_all(1..=2);
+    for name in ["lock", "election", "paused"] {
+        etcd.lock(name, 1).ok();
+    }
+
+    // Without a repetition, the key is deleted.
+    drop(quorate.queued("lock", || quorate.lock("lock", 2)));
+    etcd.wait_for_keys("lock/", 1);
+
+    // The member is cut off. One repetition holds the lock when it returns, and one still waits.
+    let lock = quorate.queued("lock", || quorate.lock("lock", 2));
+    let campaign = quorate.queued("election", || quorate.campaign("election", 2, "v"));
+    network.cut_off(first, u64::from_str_radix(&id, 16).expect("an ID in hexadecimal"));
+    assert_eq!((lock.error().0, campaign.error().0), (Code::Unavailable, Code::Unavailable));
+    let _campaign = etcd.campaign("election", 2, "v");
+    etcd.unlock("lock/1").ok();
+    etcd.lock("lock", 2).ok();
+    network.heal();
+    wait_until_idle();
+    assert_eq!((etcd.keys("lock/").len(), etcd.keys("election/").len()), (1, 2));
+
+    // The member notices only late that its client has given up.
+    wait_for_service(first);
+    let lock = quorate.queued("paused", || quorate.lock("paused", 2));
+    first.pause();
+    drop(lock);
+    etcd.unlock("paused/1").ok();
+    etcd.lock("paused", 2).ok();
+    first.resume();
+    wait_until_idle();
+    assert_eq!(etcd.keys("paused/").len(), 1);
+}
+
+fn wait_for_service(member: &Member) {
+    eventually("the return of the member", TIMEOUT, || {
+        Client::of(member).put("any").wait().map_err(|error| format!("{error:?}"))
+    });
 }
 
 /// The mutex and the election of the Go client share a queue with the services.

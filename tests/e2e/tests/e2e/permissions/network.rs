@@ -15,18 +15,18 @@ struct Cut {
 /// The member that is cut off now.
 type CurrentCut = Arc<Mutex<Option<Cut>>>;
 
-pub(super) struct Network {
+pub(crate) struct Network {
     cut: CurrentCut,
     proxies: Vec<Proxy>,
 }
 
 impl Network {
-    pub(super) fn new() -> Network {
+    pub(crate) fn new() -> Network {
         Network { cut: Arc::default(), proxies: Vec::new() }
     }
 
     /// Moves the peer port of a member that has not started, and listens at its peer URL.
-    pub(super) fn attach(&mut self, member: &mut Member) {
+    pub(crate) fn attach(&mut self, member: &mut Member) {
         let behind = format!("127.0.0.1:{}", ports::free());
         member.set_flag("listen-peer-urls", &format!("http://{behind}"));
         let peer_url = member.peer_url.clone();
@@ -36,14 +36,14 @@ impl Network {
     }
 
     /// Ends all raft traffic from and to a member. Its other requests still arrive, so it can join.
-    pub(super) fn cut_off(&self, member: &Member, id: u64) {
+    pub(crate) fn cut_off(&self, member: &Member, id: u64) {
         *self.cut.lock().expect("not poisoned") = Some(Cut {
             peer_url: member.peer_url.clone(),
             header: format!("x-server-from: {id:x}\r\n"),
         });
     }
 
-    pub(super) fn heal(&self) {
+    pub(crate) fn heal(&self) {
         *self.cut.lock().expect("not poisoned") = None;
     }
 }

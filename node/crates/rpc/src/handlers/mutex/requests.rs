@@ -1,7 +1,7 @@
 //! The keys of a lock, and the requests that read and write them.
 
 use api::etcdserverpb as pb;
-use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::response_op::Response;
@@ -117,6 +117,30 @@ impl Contender {
     /// Deletes the key, if it has not changed.
     pub(super) fn withdraw(&self, modified: i64) -> pb::TxnRequest {
         only_if(modified_at(&self.key, modified), delete(&self.key))
+    }
+
+    /// Deletes the key, if it has not changed and does not hold the lock.
+    pub(super) fn withdraw_unless_oldest(&self, created: i64, modified: i64) -> pb::TxnRequest {
+        // The comparison of a range holds if it holds for each key.
+        let is_oldest = pb::Compare {
+            range_end: self.prefix.end.clone(),
+            result: CompareResult::Greater.into(),
+            ..created_at(&self.prefix.key, created - 1)
+        };
+        let unless_oldest = pb::TxnRequest {
+            compare: vec![is_oldest],
+            success: Vec::new(),
+            failure: vec![op(delete(&self.key))],
+        };
+        only_if(modified_at(&self.key, modified), Request::RequestTxn(unless_oldest))
+    }
+}
+
+/// Whether [`Contender::withdraw`] or [`Contender::withdraw_unless_oldest`] has deleted the key.
+pub(super) fn is_withdrawn(response: &pb::TxnResponse) -> bool {
+    match response.responses.first().and_then(|first| first.response.as_ref()) {
+        Some(Response::ResponseTxn(nested)) => !nested.succeeded,
+        _ => response.succeeded,
     }
 }
 
