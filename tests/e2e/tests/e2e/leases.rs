@@ -7,9 +7,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use api::etcdserverpb as pb;
+use api::etcdserverpb::lease_client::LeaseClient;
 use testkit::{Cluster, Etcdctl, Kind, Spec, eventually, report_skipped_test};
 
+use crate::load::runtime;
 use crate::membership::id_of;
+use crate::permissions::network::Network;
+use crate::watches::channel;
 
 const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
 
@@ -73,6 +78,40 @@ fn served_by_every_member(name: &str, kinds: &[Kind]) {
             }
         }
     }
+}
+
+/// Messages that arrive at a leader prove nothing: with a delay, it gets them after it was replaced.
+#[test]
+fn a_renewal_needs_a_recent_confirmation_by_a_quorum() {
+    let spec = Spec::of(Kind::Quorate, 2).flag("--election-timeout=3000");
+    let Some(mut cluster) = Cluster::prepare(&spec) else {
+        return report_skipped_test("leases_confirmed", MISSING);
+    };
+    let mut network = Network::new();
+    cluster.members.iter_mut().for_each(|member| network.attach(member));
+    cluster.start_all();
+    let leader = cluster.leader();
+    let etcdctl = cluster.members[leader].etcdctl();
+    let follower = &cluster.members[1 - leader];
+    let follower_id = id_of(&etcdctl, &follower.peer_url);
+    let granted = etcdctl.json(&["lease", "grant", "300"]);
+    let id = granted["ID"].as_i64().expect("an ID");
+
+    // The follower's last message has only just arrived, but it might have been sent long ago.
+    network.cut_off(follower, u64::from_str_radix(&follower_id, 16).expect("an ID in hexadecimal"));
+    let mut leases = LeaseClient::new(channel(&cluster.members[leader].endpoint()));
+    let renewal = runtime().spawn(async move {
+        let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
+        leases.lease_keep_alive(requests).await?.into_inner().message().await
+    });
+    let mut renewal = std::pin::pin!(renewal);
+    // An answer without a quorum takes a few milliseconds.
+    let early = async { tokio::time::timeout(Duration::from_millis(500), &mut renewal).await };
+    let early = runtime().block_on(early);
+    assert!(early.is_err(), "{early:?}");
+    network.heal();
+    let renewed = runtime().block_on(renewal).expect("no panic").expect("the quorum is back");
+    assert_eq!(renewed.expect("a response").ttl, 300);
 }
 
 pub(crate) fn move_leader(cluster: &Cluster, index: usize) {

@@ -245,6 +245,9 @@ impl RaftLoop {
         if !effects.messages.is_empty() {
             failpoint!("raftBeforeFollowerSend", if !self.progress.is_leader());
             let mut messages = std::mem::take(&mut effects.messages);
+            if messages.iter().any(|message| message.msg_type() == MessageType::MsgTimeoutNow) {
+                self.progress.confirmation.write().record_transfer(Instant::now());
+            }
             if messages.iter().any(is_snapshot) {
                 let (snapshots, others): (Vec<_>, Vec<_>) =
                     messages.into_iter().partition(is_snapshot);

@@ -36,7 +36,7 @@ impl Member {
                     result => return result,
                 }
             } else {
-                match self.while_leads(leader, self.peers.lease_renew(leader, id, deadline)).await {
+                match self.while_leads(leader, self.lease_renew_at(raft_client, leader, id, deadline)).await {
                     Ok(ttl) => return Ok(ttl),
                     Err(api::Error::LeaseNotFound) => return Err(api::Error::LeaseNotFound),
                     Err(error) => tracing::debug!(%error, "renewing a lease at the leader failed"),
@@ -47,6 +47,49 @@ impl Member {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
+    }
+
+    /// Renews a lease at another member. A leader that runs etcd also answers after it was replaced,
+    /// so this member has it confirmed.
+    async fn lease_renew_at(
+        &self,
+        raft_client: &RaftClient,
+        leader: MemberId,
+        id: i64,
+        deadline: Instant,
+    ) -> Result<i64, api::Error> {
+        let arrived = Instant::now();
+        let soft = *self.progress.leadership().borrow();
+        if soft.leader != Some(leader) {
+            return Err(api::Error::LeaderChanged);
+        }
+        let ttl = self.peers.lease_renew(leader, id, deadline).await?;
+        if !self.peers.runs_quorate(leader) {
+            let confirmed = self.confirm_renewal(raft_client, soft.term, arrived);
+            let confirmed = tokio::time::timeout_at(deadline.into(), confirmed).await;
+            confirmed.map_err(|_| api::Error::Timeout)??;
+        }
+        Ok(ttl)
+    }
+
+    /// Returns when it is certain that the leader of `term` had no successor when a renewal `arrived`,
+    /// see [`crate::state::confirmation`]. Frequent renewals share one round of heartbeats.
+    async fn confirm_renewal(
+        &self,
+        raft_client: &RaftClient,
+        term: u64,
+        arrived: Instant,
+    ) -> Result<(), api::Error> {
+        let confirmation = &self.progress.confirmation;
+        if confirmation.read().covers(term, arrived, self.config.raft.election_timeout()) {
+            return Ok(());
+        }
+        let began = Instant::now();
+        if raft_client.confirm_leader().await.is_err() || self.progress.term() != term {
+            return Err(api::Error::NotPrimary);
+        }
+        confirmation.write().record(term, began);
+        Ok(())
     }
 
     /// Abandons a request to the leader when another member leads: a leader that is frozen would
@@ -76,6 +119,7 @@ impl Member {
         raft_client: &RaftClient,
         id: i64,
     ) -> Result<i64, api::Error> {
+        let arrived = Instant::now();
         if !self.ensure_leadership(raft_client).await {
             return Err(api::Error::NotPrimary);
         }
@@ -87,8 +131,11 @@ impl Member {
         }
         failpoint!("beforeCheckpointInLeaseRenew", await);
         loop {
+            let term = state.lessor.primary_term().ok_or(api::Error::NotPrimary)?;
             match state.lessor.renew(id, self.clock.now()).map_err(from_lease)? {
                 Renewal::Renewed(seconds) => {
+                    // After the renewal, so that the lease cannot expire during a slow confirmation.
+                    self.confirm_renewal(raft_client, term, arrived).await?;
                     let renewed = &self.stats.leases_renewed;
                     renewed.fetch_add(1, Ordering::Relaxed);
                     return Ok(seconds);
@@ -117,9 +164,6 @@ impl Member {
                     let request = pb::InternalRaftRequest {
                         lease_checkpoint: Some(checkpoint),
                         ..Default::default()
-                    };
-                    let Some(term) = state.lessor.primary_term() else {
-                        return Err(api::Error::NotPrimary);
                     };
                     match self.propose_here(raft_client, request, term).await {
                         Err(api::Error::NotLeader) => return Err(api::Error::NotPrimary),

@@ -2,6 +2,7 @@
 //! progress of raft ([`progress`]), its [`health`], and information about the other members
 //! ([`peer_diagnostics`]).
 
+pub(crate) mod confirmation;
 pub(crate) mod health;
 pub(crate) mod peer_diagnostics;
 pub(crate) mod progress;

@@ -13,6 +13,8 @@ use raftnode::{Role, SoftState, Status};
 use raftpb::MemberId;
 use tokio::sync::watch;
 
+use crate::state::confirmation::Confirmation;
+
 /// Committed entries that are not applied yet. With more of them, new proposals are rejected (etcd
 /// `maxGapBetweenApplyAndCommitIndex`).
 pub(crate) static UNAPPLIED_MAX: Limit = Limit::new("server::UNAPPLIED_MAX", 5000);
@@ -47,6 +49,7 @@ pub struct RaftProgress {
     doubts: AtomicU64,
     /// The doubts after which this member was confirmed as the leader.
     doubts_settled: AtomicU64,
+    pub(crate) confirmation: RwLock<Confirmation>,
     turns_since_status: AtomicU32,
     /// The number of [`EveryTurn`] guards.
     every_turn: AtomicU32,
@@ -94,6 +97,7 @@ impl RaftProgress {
             pause_min: PAUSE_TICKS * tick,
             doubts: AtomicU64::new(0),
             doubts_settled: AtomicU64::new(0),
+            confirmation: RwLock::default(),
             turns_since_status: AtomicU32::new(0),
             every_turn: AtomicU32::new(0),
             overloaded: AtomicBool::new(false),
