@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::Error;
+use api::authpb::permission::Type;
 use api::etcdserverpb::InternalRaftRequest;
 use auth::Identity;
 
@@ -24,7 +25,11 @@ impl Applier {
             // valid on all members only if they agree on it.
             self.auth.login(login, index - 1, now)
         } else if changes_auth(request) {
-            self.change_auth(request, caller).map(|()| String::new())
+            let changed = self.change_auth(request, caller);
+            if changed.is_ok() && may_end_reading(request) {
+                self.mvcc.watch_hub().cancel_denied();
+            }
+            changed.map(|()| String::new())
         } else {
             return None;
         };
@@ -79,4 +84,16 @@ pub(crate) fn without_effect(request: &InternalRaftRequest) -> Option<&'static s
         (request.auth_role_list.is_some(), "auth role list"),
     ];
     requests.into_iter().find(|(is_set, _)| *is_set).map(|(_, name)| name)
+}
+
+/// Whether a change can take the permission to read from a client.
+fn may_end_reading(request: &InternalRaftRequest) -> bool {
+    let granted = request.auth_role_grant_permission.as_ref().and_then(|grant| grant.perm.as_ref());
+    request.auth_enable.is_some()
+        || request.auth_user_delete.is_some()
+        || request.auth_user_revoke_role.is_some()
+        || request.auth_role_delete.is_some()
+        || request.auth_role_revoke_permission.is_some()
+        // A grant replaces the type of its range.
+        || granted.is_some_and(|new| ![Type::Read, Type::Readwrite].map(i32::from).contains(&new.perm_type))
 }

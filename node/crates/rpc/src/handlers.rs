@@ -12,6 +12,7 @@ pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod maintenance;
 mod mutex;
+mod reader;
 mod unconfirmed;
 pub(crate) mod usage;
 pub(crate) mod watch;

@@ -9,10 +9,12 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
+use api::etcdserverpb::watch_client::WatchClient;
 use api::v3electionpb::election_client::ElectionClient;
 use api::v3electionpb::{LeaderKey, LeaderRequest, ProclaimRequest};
 use pb::range_request::SortTarget;
 use pb::response_op::Response;
+use pb::watch_request::RequestUnion;
 use testkit::{Cluster, Kind, Spec, eventually, report_skipped_test};
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
@@ -157,6 +159,76 @@ fn revision_0_makes_no_leader_and_a_negative_revision_is_the_current_one() {
 
     client.call(Caller::Root, &Request::Put(put("a", "1"))).expect("a put");
     assert_eq!(client.hash(-1), client.hash(0));
+}
+
+#[test]
+fn a_watch_and_an_observer_end_with_their_permission_and_not_with_their_token() {
+    let Some((cluster, mut client)) = start(Kind::Quorate) else { return };
+    let root = cluster.members[0].etcdctl().flag("--user", "root:root");
+    let admin = |command: &str| root.ok(&command.split(' ').collect::<Vec<_>>());
+    fn next<T>(stream: &mut Streaming<T>) -> Result<Option<T>, tonic::Status> {
+        let next = async { tokio::time::timeout(Duration::from_secs(30), stream.message()).await };
+        runtime().block_on(next).expect("a response arrives in time")
+    }
+    let watch = |client: &Client, keys: &[&'static str]| {
+        let creates = keys.iter().map(|key| {
+            let create = pb::WatchCreateRequest { key: (*key).into(), ..Default::default() };
+            pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
+        });
+        let requests = client.by(Caller::User, tokio_stream::iter(creates.collect::<Vec<_>>()));
+        let mut watches = WatchClient::new(client.channel.clone());
+        let mut stream = runtime().block_on(watches.watch(requests)).expect("it opens").into_inner();
+        for _ in keys {
+            assert!(next(&mut stream).expect("no error").is_some_and(|created| !created.canceled));
+        }
+        stream
+    };
+    // The watch ID of the next response, and whether it is a denial instead of an event.
+    let step = |stream: &mut Streaming<pb::WatchResponse>| {
+        let response = next(stream).expect("no error").expect("the stream continues");
+        assert_eq!(response.canceled, response.events.is_empty(), "{response:?}");
+        (response.watch_id, response.cancel_reason.ends_with("permission denied"))
+    };
+    for key in ["a", "b", "c"] {
+        grant(&client, Type::Read, key, "");
+    }
+    grant(&client, Type::Read, "e/", "e0");
+
+    let mut anonymous = watch(&client, &["a"]);
+    client.enable_auth();
+    admin("put a 1");
+    assert_eq!(next(&mut anonymous).expect_err("no event").code(), tonic::Code::Unavailable);
+
+    admin("put e/1 first");
+    let mut watches = watch(&client, &["a", "b", "c"]);
+    let mut election = ElectionClient::new(client.channel.clone());
+    let observe = election.observe(client.by(Caller::User, LeaderRequest { name: "e".into() }));
+    let mut observer = runtime().block_on(observe).expect("it opens").into_inner();
+    assert!(next(&mut observer).expect("no error").is_some());
+    admin("put e/1 second");
+    assert!(next(&mut observer).expect("no error").is_some());
+
+    admin("role revoke-permission role a");
+    // This ends the token.
+    let new_password = pb::AuthUserChangePasswordRequest {
+        name: "user".to_owned(),
+        password: "new".to_owned(),
+        ..Default::default()
+    };
+    let mut auth = AuthClient::new(client.channel.clone());
+    runtime().block_on(auth.user_change_password(client.by(Caller::Root, new_password))).expect("root may");
+    grant(&client, Type::Write, "b", "");
+    for command in ["put a 2", "put b 2", "put c 2", "put e/1 third"] {
+        admin(command);
+    }
+    assert_eq!([(); 3].map(|()| step(&mut watches)), [(0, true), (1, true), (2, false)]);
+    assert!(next(&mut observer).expect("no error").is_some());
+
+    for command in ["user delete user", "put c 3", "put e/1 fourth"] {
+        admin(command);
+    }
+    assert_eq!(step(&mut watches), (2, true));
+    assert_eq!(next(&mut observer).expect("no error"), None);
 }
 
 #[test]

@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 use testkit::{Cluster, Kind, Spec, report_skipped_test};
 
 pub(crate) use self::client::Client;
-use self::deviations::Deviations;
+use self::deviations::{Deviation, Deviations};
 use self::generator::{Generator, Step};
 pub(crate) use self::request::{Answer, Caller, ROLES, Request};
 use self::store::Model;
@@ -74,7 +74,7 @@ fn judge(kinds: &[Kind], steps: usize) {
             client: Client::connect(&cluster.members[0].endpoint()),
             model: Model::new(Deviations::of(kinds[0])),
             watches: Vec::new(),
-            has_watch_outlived_permission: false,
+            has_watch_lost_permission: false,
         };
         session.run(seed, steps);
         for other in &cluster.members[1..] {
@@ -84,7 +84,7 @@ fn judge(kinds: &[Kind], steps: usize) {
         // Other seeds need not meet the rare ones.
         if seed == 0 && steps == STEPS {
             assert_eq!(unseen, BTreeSet::new(), "listed, but not met");
-            assert!(session.has_watch_outlived_permission, "every such watch has ended");
+            assert!(session.has_watch_lost_permission, "no watch has met that case");
         }
     }
 }
@@ -93,7 +93,7 @@ struct Session {
     client: Client,
     model: Model,
     watches: Vec<Watch>,
-    has_watch_outlived_permission: bool,
+    has_watch_lost_permission: bool,
 }
 
 impl Session {
@@ -102,6 +102,7 @@ impl Session {
         let mut generator = Generator::new(seed);
         for number in 0..steps {
             if number == steps / 2 {
+                self.receive_events();
                 self.client.enable_auth();
                 self.model.permissions.is_enabled = true;
                 self.note_permissions();
@@ -110,8 +111,7 @@ impl Session {
                 (caller, Step::Call(request)) => self.call(caller, &request),
                 (caller, Step::Watch(request)) => {
                     if self.watches.len() == WATCHES_MAX {
-                        self.has_watch_outlived_permission |=
-                            self.watches.remove(0).close(&self.model);
+                        self.watches.remove(0).close(&self.model);
                     }
                     let watch = Watch::create(&self.client, &self.model, caller, request);
                     self.watches.extend(watch);
@@ -119,14 +119,29 @@ impl Session {
             }
         }
         for watch in self.watches.drain(..) {
-            self.has_watch_outlived_permission |= watch.close(&self.model);
+            watch.close(&self.model);
         }
     }
 
-    fn note_permissions(&mut self) {
+    fn receive_events(&mut self) {
         for watch in &mut self.watches {
-            watch.note_permission(&self.model);
+            watch.receive_events(&self.model);
         }
+    }
+
+    /// Must follow each change of the permissions.
+    fn note_permissions(&mut self) {
+        self.watches.retain_mut(|watch| {
+            if watch.is_permitted(&self.model) {
+                return true;
+            }
+            self.has_watch_lost_permission = true;
+            let continues = self.model.deviations.meets(Deviation::WatchOutlivesPermission);
+            if !continues {
+                watch.expect_denial();
+            }
+            continues
+        });
     }
 
     fn call(&mut self, caller: Caller, request: &Request) {
@@ -136,11 +151,20 @@ impl Session {
         if matches!(request, Request::Compact(_)) {
             // A compaction may cancel a watch that is behind, and removes previous values.
             for watch in self.watches.extract_if(.., |watch| watch.may_be_behind) {
-                self.has_watch_outlived_permission |= watch.close(&self.model);
+                watch.close(&self.model);
             }
-            for watch in &mut self.watches {
-                watch.receive_events(&self.model);
+        }
+        if let Request::Grant(role, new) = request {
+            // With several permissions at its key, a grant may follow a revoke.
+            let known = self.model.permissions.of_role(role).iter();
+            if known.filter(|known| known.key == new.key).count() > 1 {
+                for watch in self.watches.extract_if(.., |watch| !watch.is_of_root()) {
+                    watch.close(&self.model);
+                }
             }
+        }
+        if matches!(request, Request::Compact(_) | Request::Grant(..) | Request::Revoke(..)) {
+            self.receive_events();
         }
         let revision = self.model.revision();
         let compacted = self.model.compacted;

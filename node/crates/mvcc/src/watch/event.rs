@@ -148,11 +148,12 @@ pub enum Response {
         /// The text that etcd sends.
         reason: String,
     },
-    /// A watcher was cancelled at the client's request.
+    /// A watcher was cancelled at the client's request, or because it has lost its permission.
     Canceled {
         watch_id: i64,
         /// The watcher has received all its events up to this revision.
         revision: i64,
+        is_denied: bool,
     },
     /// A watcher was cancelled because its next revision has been compacted.
     Compacted { watch_id: i64, compact_revision: i64 },
@@ -281,10 +282,11 @@ impl Response {
                 cancel_reason: reason,
                 ..Default::default()
             },
-            Response::Canceled { watch_id, revision } => pb::WatchResponse {
+            Response::Canceled { watch_id, revision, is_denied } => pb::WatchResponse {
                 header: header(revision),
                 watch_id,
                 canceled: true,
+                cancel_reason: if is_denied { super::permit::denial() } else { String::new() },
                 ..Default::default()
             },
             Response::Compacted { watch_id, compact_revision } => pb::WatchResponse {

@@ -41,6 +41,14 @@ impl Watched {
         }
     }
 
+    /// The key and the range end of a request for these keys.
+    pub(super) fn as_request(&self) -> (&[u8], &[u8]) {
+        match self {
+            Self::Key(key) => (key, b""),
+            Self::Range(range) => (&range.from, range.end.as_deref().unwrap_or(b"\0")),
+        }
+    }
+
     /// The memory of a watcher of these keys.
     pub(super) fn watcher_bytes(&self) -> usize {
         /// An estimate for the watcher and its entries in the maps of the hub.

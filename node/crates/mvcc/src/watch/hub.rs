@@ -15,6 +15,7 @@ use super::budget::Budget;
 use super::direct::Deferred;
 use super::event::{Change, Event, Events, Response};
 use super::group::{Group, Watched, WatcherKey};
+use super::permit::{Permit, denial};
 use super::queue::{Pushed, Queue};
 
 /// Transactions kept while any watcher is unsynced: a watcher that has almost caught up gets the
@@ -121,6 +122,7 @@ pub(super) struct Stream {
     pub(super) watchers: BTreeMap<i64, WatcherKey>,
     /// Whether a progress request waits for its answer.
     pub(super) wants_progress: bool,
+    pub(super) permit: Option<Arc<dyn Permit>>,
     next_id: i64,
     blocked: Vec<WatcherKey>,
 }
@@ -305,6 +307,7 @@ impl WatchHub {
                 queue,
                 watchers: BTreeMap::new(),
                 wants_progress: false,
+                permit: None,
                 next_id: 0,
                 blocked: Vec::new(),
             },
@@ -356,6 +359,10 @@ impl WatchHub {
                 (_, ..0) => Refusal::NegativeStart,
                 (None, _) => Refusal::EmptyRange,
                 (Some(watched), _) => {
+                    if hub.streams.get(&stream).is_some_and(|own| !own.permits(&watched)) {
+                        hub.refuse(stream, &Refusal::Other(&denial()), wakes);
+                        return false;
+                    }
                     if hub.add_watcher(stream, request, watched, wakes) {
                         return true;
                     }
@@ -372,23 +379,7 @@ impl WatchHub {
     }
 
     pub(super) fn cancel(&self, stream: StreamKey, watch_id: i64) {
-        self.with(|hub, wakes| {
-            let Some(own) = hub.streams.get_mut(&stream) else {
-                return;
-            };
-            let Some(found) = own.watchers.remove(&watch_id) else {
-                return;
-            };
-            own.queue.set_watchers(own.watchers.len());
-            let watcher = &hub.watchers[&found];
-            let revision = match watcher.state {
-                WatcherState::Synced => hub.current,
-                _ => hub.current.min(watcher.filter.min_revision - 1),
-            };
-            hub.remove_watcher(found);
-            hub.answer(stream, Response::Canceled { watch_id, revision }, wakes);
-            hub.review_progress(stream);
-        });
+        self.with(|hub, wakes| hub.cancel(stream, watch_id, false, wakes));
     }
 
     /// Lets the blocked watchers of a stream continue, now that its queue has space again.
@@ -534,6 +525,25 @@ impl Hub {
             wakes.sync = true;
         }
         true
+    }
+
+    /// Removes a watcher. The events that are already queued for it precede the response.
+    pub(super) fn cancel(&mut self, stream: StreamKey, watch_id: i64, is_denied: bool, wakes: &mut Wakes) {
+        let Some(own) = self.streams.get_mut(&stream) else {
+            return;
+        };
+        let Some(found) = own.watchers.remove(&watch_id) else {
+            return;
+        };
+        own.queue.set_watchers(own.watchers.len());
+        let watcher = &self.watchers[&found];
+        let revision = match watcher.state {
+            WatcherState::Synced => self.current,
+            _ => self.current.min(watcher.filter.min_revision - 1),
+        };
+        self.remove_watcher(found);
+        self.answer(stream, Response::Canceled { watch_id, revision, is_denied }, wakes);
+        self.review_progress(stream);
     }
 
     fn remove_watcher(&mut self, key: WatcherKey) {

@@ -34,6 +34,7 @@ mod flush;
 mod group;
 mod hub;
 mod interval;
+mod permit;
 mod prior;
 mod progress;
 mod queue;
@@ -51,6 +52,7 @@ use api::etcdserverpb as pb;
 
 pub use event::{Change, Event, Events, PriorRecords, Response};
 pub use hub::{StreamLag, WatchCounts, WatchHub};
+pub use permit::Permit;
 pub use queue::Sink;
 pub use split::fragments;
 pub use sync::{SYNC_STEP_RECORDS, SyncStep};
@@ -95,6 +97,11 @@ impl Mvcc {
 }
 
 impl WatchStream {
+    /// Restricts the stream to the keys that `permit` allows. To be called before the first watcher.
+    pub fn set_permit(&self, permit: Arc<dyn Permit>) {
+        self.hub().set_permit(self.key, permit);
+    }
+
     /// Creates a watcher or rejects the request; both responses are sent through the queue.
     ///
     /// etcd's rules: start revision 0 means now, a future one is allowed, and a negative one is

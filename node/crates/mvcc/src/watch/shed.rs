@@ -76,7 +76,7 @@ impl Hub {
                 stream.wants_progress |= *watch_id == NO_WATCH_ID;
             }
             // Later responses with this ID belong to another watcher.
-            Response::Canceled { watch_id, revision } => {
+            Response::Canceled { watch_id, revision, .. } => {
                 if let Some(first) = lost.remove(watch_id) {
                     *revision = (*revision).min(first - 1);
                 }

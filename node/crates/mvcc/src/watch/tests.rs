@@ -129,6 +129,44 @@ fn invalid_requests_are_rejected_with_the_texts_of_etcd() {
 }
 
 #[test]
+fn a_denied_watcher_is_cancelled_after_its_earlier_events() {
+    /// Permits the keys from a first one on.
+    struct From(parking_lot::Mutex<&'static [u8]>);
+    impl Permit for From {
+        fn may_read(&self, key: &[u8], _: &[u8]) -> bool {
+            key >= *self.0.lock()
+        }
+    }
+    let mut store = Fixture::new();
+    let (stream, _) = stream(&store);
+    let permit = Arc::new(From(parking_lot::Mutex::new(b"a")));
+    stream.set_permit(permit.clone());
+    store.put("a", "past");
+    for create in [request("a", "", 0), request("a", "c", 2), request("b", "\0", 0)] {
+        assert!(stream.create(&create));
+    }
+    messages(&stream);
+    store.put("a", "before");
+
+    *permit.0.lock() = b"b";
+    store.mvcc.watch_hub().cancel_denied();
+    assert!(!stream.create(&request("a", "", 0)));
+    store.put("a", "after");
+    store.put("b", "after");
+    sync(&store);
+    let seen: Vec<_> = messages(&stream)
+        .iter()
+        .map(|message| {
+            let is_denied = message.cancel_reason.ends_with("permission denied");
+            (message.watch_id, revision(message), message.events.len(), is_denied)
+        })
+        .collect();
+    // The second watcher had not caught up, and its header shows that.
+    let cancelled = [(0, 3, 1, false), (0, 3, 0, true), (1, 1, 0, true)];
+    assert_eq!(seen, [&cancelled[..], &[(NO_WATCH_ID, 3, 0, true), (2, 5, 1, false)]].concat());
+}
+
+#[test]
 fn generated_watch_ids_skip_those_in_use() {
     let store = Fixture::new();
     let (stream, _) = stream(&store);

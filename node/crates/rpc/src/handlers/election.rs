@@ -21,6 +21,7 @@ use super::kv;
 use super::mutex::requests::{self, Prefix};
 use super::mutex::watcher::Watcher;
 use super::mutex::{self, retry::retry, without_code};
+use super::reader::Reader;
 use crate::admission;
 use crate::audited;
 use crate::context::{CallInfo, Context};
@@ -41,7 +42,7 @@ const EVENTS_WAITING_TIME_MAX: Duration = Duration::from_millis(250);
 enum Followed {
     /// The key was deleted.
     Resigned,
-    /// Its history is compacted, or the client has ended the stream.
+    /// Its history is compacted, the user has lost the permission, or the client has ended the stream.
     Lost,
 }
 
@@ -186,6 +187,7 @@ async fn send_leaders(
     prefix: &Prefix,
     sender: &Sender<LeaderResponse>,
 ) -> Result<(), Status> {
+    let reader = Reader::new(context.clone(), credentials.clone());
     // The mod revision of the last response. After a compaction, the same leader is read again.
     let mut sent = 0;
     let mut awaited: Option<Room<'_>> = None;
@@ -195,7 +197,7 @@ async fn send_leaders(
         let mut revision = leader.header.as_ref().map_or(0, |header| header.revision);
         if leader.kv.is_none() {
             awaited = None;
-            let watcher = Watcher::new(context, &prefix.key, &prefix.end, revision + 1);
+            let watcher = Watcher::new(context, Some(&reader), &prefix.key, &prefix.end, revision + 1);
             if let Response::Events { events, .. } = watcher.next().await
                 && let Some(event) = events.iter().find(|event| !event.change.tombstone)
             {
@@ -225,7 +227,7 @@ async fn send_leaders(
             drop(room);
         }
         drop(leader);
-        let followed = Box::pin(send_values(context, &key, revision + 1, &mut sent, sender));
+        let followed = Box::pin(send_values(context, &reader, &key, revision + 1, &mut sent, sender));
         if let Followed::Resigned = followed.await {
             sent = 0;
         }
@@ -235,6 +237,7 @@ async fn send_leaders(
 /// Sends each value of a leader's key from `start` on. `sent` is the mod revision of the last one.
 async fn send_values(
     context: &Context,
+    reader: &Arc<Reader>,
     key: &[u8],
     mut start: i64,
     sent: &mut i64,
@@ -242,7 +245,7 @@ async fn send_values(
 ) -> Followed {
     let mut awaited: Option<Room<'_>> = None;
     loop {
-        let watcher = Watcher::new(context, key, &[], start);
+        let watcher = Watcher::new(context, Some(reader), key, &[], start);
         let bytes = 'stalled: loop {
             let Response::Events { events, .. } = watcher.next().await else {
                 return Followed::Lost;

@@ -1,10 +1,11 @@
 //! Watches whose permission was checked against users and roles that may be old.
 //!
-//! A watch is created without a quorum and checked once, as in etcd. A member that is cut off or
-//! behind would therefore accept it under revoked permissions, and send it all later changes. So a
-//! new watch is unconfirmed until a linearizable read has shown that the member was up to date. If
-//! the member applies a change of users or roles before, the watch is checked again before its next
-//! response. No watch waits for this.
+//! A watch is created without a quorum, as in etcd, and later checks use only the name of its user.
+//! A member that is cut off or behind would therefore accept a token that has ended, for example with
+//! a change of the password, and send it all later changes. So a new watch is unconfirmed until a
+//! linearizable read has shown that the member was up to date. If the member applies a change of users
+//! or roles before, the watch is checked again with its token before its next response. No watch waits
+//! for this.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -21,6 +21,7 @@ use server::member::access::Credentials;
 use tokio::sync::{Mutex, Notify};
 
 use self::direct::Direct;
+use super::reader::Reader;
 use super::unconfirmed::{AuthVersion, Unconfirmed};
 use crate::audited::AuditedCall;
 use crate::cold_reads::without_disk;
@@ -69,13 +70,15 @@ async fn serve(
     let mvcc = context.member.state.get().mvcc.clone();
     let stream = mvcc
         .watch_stream_with_sink(context.due_streams.wake(wake.clone()), Box::new(direct.clone()));
+    let reader = Reader::new(context.clone(), call.credentials.clone());
+    stream.set_permit(reader.clone());
     let stream = Arc::new(stream);
     let _listed = context.list_for_usage(&call, &stream);
     let capacity = Notify::new();
     let mut stopping = context.member.lifecycle.stopping();
     let result = tokio::select! {
-        result = read_requests(context, &call, &unconfirmed, &stream, requests, &capacity) => result,
-        result = send_responses(&direct, &stream, &wake, &capacity, sender) => result,
+        result = read_requests(context, &call, &reader, &unconfirmed, &stream, requests, &capacity) => result,
+        result = send_responses(&direct, &reader, &stream, &wake, &capacity, sender) => result,
         status = unconfirmed.confirm() => Err(status),
         status = admission::leader_lost(context), if call.require_leader => Err(status),
         status = withdrawal::begun(context) => Err(status),
@@ -105,6 +108,7 @@ async fn remove_in_turn(stream: Arc<WatchStream>, turn: &Mutex<()>) {
 async fn read_requests(
     context: &Arc<Context>,
     call: &CallInfo,
+    reader: &Reader,
     unconfirmed: &Unconfirmed,
     stream: &WatchStream,
     mut requests: impl Requests,
@@ -134,7 +138,7 @@ async fn read_requests(
                 let subject = || audit::subjects::watch(&create);
                 let mut audited = AuditedCall::begin(context, call, "Watch", subject);
                 let permitted =
-                    permit_watch(context, &call.credentials, unconfirmed, &create).await;
+                    permit_watch(context, &call.credentials, reader, unconfirmed, &create).await;
                 if let (Some(audited), Err(error)) = (&mut audited, &permitted) {
                     audited.end(Err(&error.clone().into()));
                 }
@@ -203,11 +207,11 @@ fn create_within_limit(
     Err(Status::new(api::Code::ResourceExhausted, text))
 }
 
-/// Checks the token, and the permission to read the keys of a watch. As in etcd, a watch continues if
-/// the permission is revoked later.
+/// Checks the token, and the permission to read the keys of a watch.
 async fn permit_watch(
     context: &Context,
     credentials: &Credentials,
+    reader: &Reader,
     unconfirmed: &Unconfirmed,
     create: &pb::WatchCreateRequest,
 ) -> Result<(), api::Error> {
@@ -222,13 +226,15 @@ async fn permit_watch(
     let member = &context.member;
     let raft_client = &context.raft_client;
     let version = AuthVersion::of(context);
-    member.permit_read(raft_client, credentials, |check| check.range(&range)).await?;
+    let identity = member.permit_read(raft_client, credentials, |check| check.range(&range)).await?;
+    reader.set_user(identity.user);
     unconfirmed.add(&range, version);
     Ok(())
 }
 
 async fn send_responses(
     direct: &Direct,
+    reader: &Reader,
     stream: &Arc<WatchStream>,
     wake: &Notify,
     capacity: &Notify,
@@ -249,6 +255,11 @@ async fn send_responses(
             }
             continue;
         };
+        if matches!(response, Response::Canceled { is_denied: true, .. }) && !reader.has_user() {
+            // A client that has a password then logs in, and resumes its watches on a new stream.
+            let text = "quorate: authentication was enabled after this stream was opened; log in, and create the watches again";
+            return Err(Status::new(api::Code::Unavailable, text));
+        }
         capacity.notify_one();
         let room = awaited.take();
         if room.is_none() && direct.send_from_task(stream.mvcc(), &response).await {

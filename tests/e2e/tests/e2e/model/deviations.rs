@@ -25,6 +25,8 @@ pub(super) enum Deviation {
     DeleteAfterSiblingPut,
     /// The comparisons of a nested transaction do not see the changes of earlier operations.
     NestedComparisonSeesOldState,
+    /// A watch continues after its user has lost the permission.
+    WatchOutlivesPermission,
 }
 
 const OF_BOTH: [Deviation; 3] = [
@@ -33,7 +35,8 @@ const OF_BOTH: [Deviation; 3] = [
     Deviation::NestedComparisonSeesOldState,
 ];
 
-const ONLY_OF_ETCD: [Deviation; 5] = [
+const ONLY_OF_ETCD: [Deviation; 6] = [
+    Deviation::WatchOutlivesPermission,
     Deviation::LimitBeforeSort,
     Deviation::StreamSortsEachChunk,
     Deviation::NegativeRevisionInTxn,

@@ -1,7 +1,7 @@
 //! The model of a watch: its events are ordered, unique, reliable and atomic.
 //!
-//! Undocumented: its permission is checked only when it is created. Quorate confirms that check in
-//! the background, and ends the stream if the permission is lost before (decision 32).
+//! Undocumented: it ends when its user loses the permission. Quorate ends the whole stream if that has
+//! no user, or if the watch is so new that its check was not confirmed yet (decision 32).
 
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ use crate::load::runtime;
 /// Time limit for an expected response, on two busy cores.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// In the status of a stream whose watch has lost its permission before it was confirmed.
-const UNCONFIRMED: &str = "users or roles had changed before this member checked the permission";
+/// In the status of a stream that has ended with the permission of a watch.
+const CREATE_AGAIN: &str = "create the watches again";
 
 /// A watch on its own stream.
 pub(super) struct Watch {
@@ -34,9 +34,6 @@ pub(super) struct Watch {
     next: i64,
     /// It has started in the past, and nothing shows when it has caught up.
     pub may_be_behind: bool,
-    has_lost_permission: bool,
-    /// The member has ended the stream with [`UNCONFIRMED`].
-    has_ended: bool,
 }
 
 impl Watch {
@@ -58,11 +55,9 @@ impl Watch {
             // "No start_revision is "now"."
             next: if start == 0 { model.revision() + 1 } else { start },
             may_be_behind: start != 0 && start <= model.revision(),
-            has_lost_permission: false,
-            has_ended: false,
             request,
         };
-        let created = watch.response().expect("no permission has changed");
+        let created = watch.response();
         let request = &watch.request;
         // Undocumented: a negative revision and an empty range are rejected.
         let is_empty = !contains(&request.key, &request.range_end, &request.key);
@@ -79,7 +74,7 @@ impl Watch {
         // "The entire available event history can be watched starting from the last compaction
         // revision."
         if watch.next < model.compacted {
-            let canceled = watch.response().expect("no permission has changed");
+            let canceled = watch.response();
             let seen = (canceled.canceled, canceled.compact_revision, canceled.events.len());
             assert_eq!(seen, (true, model.compacted, 0), "{:?}", watch.request);
             return None;
@@ -88,12 +83,21 @@ impl Watch {
         Some(watch)
     }
 
-    /// Must follow each change of the permissions.
-    pub(super) fn note_permission(&mut self, model: &Model) {
-        self.has_lost_permission |= !self.is_permitted(model);
+    /// Expects the end of a watch that has received its events, and has then lost its permission.
+    pub(super) fn expect_denial(&mut self) {
+        match self.message() {
+            Ok(Some(last)) if last.canceled && last.cancel_reason.ends_with("permission denied") => {}
+            Err(status)
+                if status.code() == Code::Unavailable && status.message().contains(CREATE_AGAIN) => {}
+            other => panic!("no denial for {:?}: {other:?}", self.request),
+        }
     }
 
-    fn is_permitted(&self, model: &Model) -> bool {
+    pub(super) fn is_of_root(&self) -> bool {
+        self.caller == Caller::Root
+    }
+
+    pub(super) fn is_permitted(&self, model: &Model) -> bool {
         let pb::WatchCreateRequest { key, range_end, .. } = &self.request;
         model.permissions.check(self.caller, Type::Read, key, range_end).is_ok()
     }
@@ -104,9 +108,7 @@ impl Watch {
             .flat_map(|revision| self.events_at(model, revision))
             .collect();
         while !expected.is_empty() {
-            let Some(response) = self.response() else {
-                return;
-            };
+            let response = self.response();
             let rest = expected.split_off(response.events.len().min(expected.len()));
             let request = &self.request;
             assert!(!response.canceled, "{request:?}\n{response:?}");
@@ -121,18 +123,15 @@ impl Watch {
     }
 
     /// Compares the remaining events, and checks that no other one comes before the cancellation.
-    /// Returns whether the watch has continued without its permission.
-    pub(super) fn close(mut self, model: &Model) -> bool {
+    pub(super) fn close(mut self, model: &Model) {
         self.receive_events(model);
         let cancel = pb::WatchCancelRequest { watch_id: self.id };
         let request_union = Some(RequestUnion::CancelRequest(cancel));
         // If the stream has ended, its status follows.
         let _ = self.requests.send(pb::WatchRequest { request_union });
-        let Some(last) = self.response() else {
-            return false;
-        };
-        assert!(last.canceled && last.events.is_empty(), "{:?}\n{last:?}", self.request);
-        self.has_lost_permission
+        let last = self.response();
+        let is_requested = last.canceled && last.events.is_empty() && last.cancel_reason.is_empty();
+        assert!(is_requested, "{:?}\n{last:?}", self.request);
     }
 
     fn events_at(&self, model: &Model, revision: i64) -> Vec<Event> {
@@ -152,24 +151,16 @@ impl Watch {
         events
     }
 
-    /// Returns `None` if the member has ended the stream, and was allowed to.
-    fn response(&mut self) -> Option<pb::WatchResponse> {
-        if self.has_ended {
-            return None;
-        }
-        let next = async { tokio::time::timeout(TIMEOUT, self.responses.message()).await };
-        match runtime().block_on(next) {
-            Ok(Ok(Some(response))) => Some(response),
-            Ok(Err(status))
-                if self.has_lost_permission
-                    && status.code() == Code::Unavailable
-                    && status.message().contains(UNCONFIRMED) =>
-            {
-                self.has_ended = true;
-                None
-            }
+    fn response(&mut self) -> pb::WatchResponse {
+        match self.message() {
+            Ok(Some(response)) => response,
             other => panic!("no response for {:?}: {other:?}", self.request),
         }
+    }
+
+    fn message(&mut self) -> Result<Option<pb::WatchResponse>, tonic::Status> {
+        let next = async { tokio::time::timeout(TIMEOUT, self.responses.message()).await };
+        runtime().block_on(next).unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("")))
     }
 }
 

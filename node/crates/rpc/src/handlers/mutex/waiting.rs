@@ -51,7 +51,7 @@ async fn apply_events(context: &Context, prefix: &Prefix, emptied: &Notify) -> R
     let mut memory = LockMemory::new(&context.shared.memory.locks);
     loop {
         // Before the read, so that no event is missed.
-        let watcher = Watcher::new(context, &prefix.key, &prefix.end, 0);
+        let watcher = Watcher::new(context, None, &prefix.key, &prefix.end, 0);
         let keys = Box::pin(read_keys(context, prefix)).await?;
         if let Some(key_bytes) = queues.update(&prefix.key, |queue| queue.replace(keys)) {
             memory.resize(key_bytes)?;
