@@ -142,6 +142,14 @@ impl Auth {
         self.state.read().revision
     }
 
+    /// Grows with every change of users, roles or authentication, unlike the revision, which enabling
+    /// keeps. Members that have applied the same entries have the same version.
+    #[must_use]
+    pub fn version(&self) -> u64 {
+        let state = self.state.read();
+        state.revision.saturating_mul(2) | u64::from(state.enabled)
+    }
+
     /// Starts the permission checks of a request. Everything is permitted while authentication is
     /// disabled.
     #[must_use]

@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use crate::config::ClusterId;
 use crate::leases;
-use crate::request::{Unread, allow, read_body};
+use crate::request::{Unread, allow, number_in, read_body};
 use crate::response::{Answer, Refused, json, put, refuse, text, whole, with_cluster_id};
 use crate::traits::{BoxFuture, HashKv, PeerApi, Refusal};
 use crate::version::{CLUSTER_ID_MISMATCH, header};
@@ -142,6 +142,7 @@ impl MemberApi {
             return text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
         }
         let internal = servemux::percent_decode(request.uri().path()) == "/leases/internal";
+        let auth_version = number_in(request.headers(), header::AUTH_VERSION);
         let body = match self.read_request(request).await {
             Ok(body) => body,
             Err(refused) => return *refused,
@@ -157,7 +158,7 @@ impl MemberApi {
             let Some(lease) = leases::read_renew(body) else {
                 return unreadable();
             };
-            let answered = self.api.lease_renew(lease).await;
+            let answered = self.api.lease_renew(lease, auth_version).await;
             answered.map(|ttl| leases::renew_answer(lease, ttl))
         };
         match answered {

@@ -294,11 +294,11 @@ impl PeerClient {
 
     /// `POST /leases` at the leader: renews a lease; returns its time to live in seconds.
     /// [`Error::Status`]: 404 if there is no such lease, 408 if the leader has not applied its log
-    /// yet.
-    pub async fn lease_renew(&self, url: &str, lease: i64) -> Result<i64, Error> {
+    /// yet, 409 if it runs Quorate and has newer users or roles than `auth_version`.
+    pub async fn lease_renew(&self, url: &str, lease: i64, auth_version: Option<u64>) -> Result<i64, Error> {
         const PATH: &str = "/leases";
         let (requested_url, body) =
-            self.post_lease(url, PATH, leases::renew_request(lease)).await?;
+            self.post_lease(url, PATH, leases::renew_request(lease), auth_version).await?;
         match leases::read_renew_answer(body) {
             Ok((id, ttl)) if id == lease => Ok(ttl),
             Ok((id, _)) => Err(Error::Unreadable {
@@ -319,7 +319,7 @@ impl PeerClient {
     ) -> Result<LeaseTimeToLive, Error> {
         const PATH: &str = "/leases/internal";
         let body = leases::time_to_live_request(lease, keys);
-        let (requested_url, body) = self.post_lease(url, PATH, body).await?;
+        let (requested_url, body) = self.post_lease(url, PATH, body, None).await?;
         let unreadable = |reason: String| Error::Unreadable { url: requested_url, reason };
         match leases::read_time_to_live_answer(body) {
             Ok(Some(answer)) if answer.id == lease => Ok(answer),
@@ -336,12 +336,17 @@ impl PeerClient {
         url: &str,
         path: &'static str,
         body: Bytes,
+        auth_version: Option<u64>,
     ) -> Result<(String, Bytes), Error> {
         let peer = PeerUrl::parse(url)?;
         let mut request = request(&peer, Method::POST, path, body)?;
         let protobuf = HeaderValue::from_static("application/protobuf");
         let headers = request.headers_mut();
         headers.insert(http::header::CONTENT_TYPE, protobuf);
+        if let Some(version) = auth_version {
+            let version = HeaderValue::try_from(format!("{version:x}"));
+            headers.insert(header::AUTH_VERSION, version.expect("hexadecimal digits are a valid header"));
+        }
         // A renewal may arrive twice, so a connection may be reused.
         let answer = self.exchange(&peer, path, request).await?;
         expect_ok(&peer, path, &answer)?;

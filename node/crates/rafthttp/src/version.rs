@@ -54,6 +54,8 @@ pub(crate) mod header {
     pub(crate) const PEER_URLS: &str = "x-peerurls";
     /// The random number of a Quorate process, see `duplicate_member`.
     pub(crate) const PROCESS: &str = "x-quorate-process";
+    /// The version of the users and roles that have permitted a forwarded renewal, hexadecimal.
+    pub(crate) const AUTH_VERSION: &str = "x-quorate-auth-version";
     /// The ID of the member that a stream is for, hexadecimal.
     pub(crate) const RAFT_TO: &str = "x-raft-to";
 }

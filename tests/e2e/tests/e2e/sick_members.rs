@@ -20,6 +20,7 @@ use tonic::{Code, Streaming};
 use crate::api::wire::http1;
 use crate::leases::move_leader;
 use crate::load::{Load, client, runtime};
+use crate::model::{Caller, Client};
 use crate::watches::channel;
 
 const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
@@ -179,6 +180,39 @@ fn a_go_client_with_a_login_and_two_endpoints_is_not_kept_by_the_sick_one() {
         assert!(!error.contains("deadline exceeded"), "{error}");
     }
     delays[2].set(Duration::ZERO);
+}
+
+#[test]
+fn a_deleted_user_renews_no_lease_at_a_member_that_has_withdrawn() {
+    for leader in [Kind::Quorate, Kind::Etcd] {
+        let spec = Spec { kinds: vec![leader, Kind::Quorate, Kind::Quorate], flags: Vec::new() };
+        let Some((cluster, delays)) = start(&spec.flag("--bcrypt-cost=4")) else {
+            return report_skipped_test("withdrawal_with_deleted_user", MISSING);
+        };
+        let sick = &cluster.members[2];
+        let id = grant(sick, 300);
+        let mut client = Client::connect(&sick.endpoint());
+        client.add_users(&[]);
+        client.enable_auth();
+        let renew = || {
+            let mut leases = LeaseClient::new(client.channel.clone());
+            let requests = futures::stream::iter([pb::LeaseKeepAliveRequest { id }]);
+            let requests = client.by(Caller::User, requests);
+            runtime().block_on(async { leases.lease_keep_alive(requests).await?.into_inner().message().await })
+        };
+        renew().expect("it serves");
+
+        let root = cluster.members[0].etcdctl().flag("--user", "root:root");
+        delays[2].set(HANGS);
+        root.ok(&["put", "k", "v"]);
+        wait_for_metric(sick, "quorate_withdrawn", 1.0);
+        if leader == Kind::Quorate {
+            eventually("a renewal", TIMEOUT, || renew().map_err(|error| error.to_string()));
+        }
+        root.ok(&["user", "delete", "user"]);
+        assert_eq!(renew().expect_err("the user is deleted").code(), Code::Unavailable);
+        delays[2].set(Duration::ZERO);
+    }
 }
 
 #[test]

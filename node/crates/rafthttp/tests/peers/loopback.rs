@@ -111,7 +111,7 @@ fn promise_05_requests_after_idle_time_never_fail() {
             let versions = a.runtime.block_on(peer_client.version(&urls)).unwrap();
             assert_eq!(versions.server, "3.7.3", "round {round}, request {request}");
             // Also a request that may reuse an idle connection.
-            assert_eq!(a.runtime.block_on(peer_client.lease_renew(&b.url(), 5)), Ok(60));
+            assert_eq!(a.runtime.block_on(peer_client.lease_renew(&b.url(), 5, None)), Ok(60));
         }
         // The idle time is what is tested: three read timeouts of the listener.
         std::thread::sleep(quick().read * 3);
@@ -379,7 +379,7 @@ fn promise_12_every_request_to_a_peer_returns_its_result_or_the_exact_reason() {
     assert_eq!(status(membership(CLUSTER, b"[").map(|_| ())).0, 400);
     let other = rafthttp::ClusterId(CLUSTER.0 + 1);
     assert_eq!(status(membership(other, b"{}").map(|_| ())).0, 412);
-    let result = a.runtime.block_on(peer_client.lease_renew(&url, 6));
+    let result = a.runtime.block_on(peer_client.lease_renew(&url, 6, None));
     assert_eq!(status(result.map(|_| ())), (404, "lease not found".to_owned()));
     let result = a.runtime.block_on(peer_client.hash_kv(&url, CLUSTER, 101));
     let future = "mvcc: required revision is a future revision".to_owned();

@@ -183,7 +183,7 @@ impl PeerApi for Record {
         Box::pin(async { Ok(true) })
     }
 
-    fn lease_renew(&self, lease: i64) -> BoxFuture<'static, Answer<i64>> {
+    fn lease_renew(&self, lease: i64, _: Option<u64>) -> BoxFuture<'static, Answer<i64>> {
         Box::pin(async move {
             match lease {
                 5 => Ok(60),

@@ -168,7 +168,7 @@ async fn renew(
 ) -> Result<pb::LeaseKeepAliveResponse, Status> {
     let member = &context.member;
     let raft_client = &context.raft_client;
-    // Such a member cannot catch up. Like every follower that lags, it uses the users that it has.
+    // Such a member cannot catch up. It uses the users that it has, unless the leader has newer ones.
     let lags = member.health.service().is_withdrawn() && member.progress.leader() != 0;
     if member.progress.leader() == 0 {
         // For the error `no leader`, at which clients with `hasleader` give their leases up.
@@ -185,9 +185,25 @@ async fn renew(
     }
     // As in etcd, the header is taken before the renewal.
     let header = context.header(member.state.get().mvcc.revision());
-    let permits = |check: &PermissionCheck<'_>| check.renew_lease(id);
-    member.permit_read(raft_client, &call.credentials, permits).await?;
-    let ttl = match member.lease_renew(raft_client, id).await {
+    let attempt = |auth_version| async move {
+        let permits = |check: &PermissionCheck<'_>| check.renew_lease(id);
+        member.permit_read(raft_client, &call.credentials, permits).await?;
+        Ok::<_, api::Error>(member.lease_renew(raft_client, id, auth_version).await)
+    };
+    let auth = member.state.get().auth.clone();
+    // etcd does not compare its users with those of this member.
+    let leader = raftpb::MemberId(member.progress.leader());
+    let mut renewed = if lags && auth.is_enabled() && !member.peers.runs_quorate(leader) {
+        Err(api::Error::AuthOldRevision)
+    } else {
+        attempt(Some(auth.version())).await?
+    };
+    if renewed == Err(api::Error::AuthOldRevision) {
+        // At a member that has withdrawn, the caller ends this wait with `Unavailable`.
+        raft_client.linearizable_read().await?;
+        renewed = attempt(None).await?;
+    }
+    let ttl = match renewed {
         Ok(ttl) => ttl,
         Err(api::Error::LeaseNotFound) => 0,
         Err(error) => return Err(error.into()),

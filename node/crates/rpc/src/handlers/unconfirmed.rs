@@ -27,21 +27,6 @@ const BATCH_BYTES_MAX: usize = 64 * 1024;
 /// The pause after a read has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Grows with every change of users, roles or authentication: enabling it is the only one that
-/// keeps the revision.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct AuthVersion {
-    revision: u64,
-    is_enabled: bool,
-}
-
-impl AuthVersion {
-    pub(crate) fn of(context: &Context) -> Self {
-        let auth = &context.member.state.get().auth;
-        Self { revision: auth.revision(), is_enabled: auth.is_enabled() }
-    }
-}
-
 /// The unconfirmed watches of one stream.
 pub(crate) struct Unconfirmed {
     context: Arc<Context>,
@@ -59,8 +44,8 @@ struct Batches {
 }
 
 struct Batch {
-    /// No watch of the batch was checked against an earlier version.
-    checked: AuthVersion,
+    /// No watch of the batch was checked against an earlier [`auth::Auth::version`].
+    checked: u64,
     ranges: Vec<pb::RangeRequest>,
     bytes: usize,
 }
@@ -71,7 +56,7 @@ impl Unconfirmed {
     }
 
     /// Adds the range of a watch, with the version from before its permission check.
-    pub(crate) fn add(&self, range: &pb::RangeRequest, checked: AuthVersion) {
+    pub(crate) fn add(&self, range: &pb::RangeRequest, checked: u64) {
         // Copied, because the request shares its buffer with others.
         let copy = |key: &[u8], end: &[u8]| pb::RangeRequest {
             key: Bytes::copy_from_slice(key),
@@ -95,7 +80,7 @@ impl Unconfirmed {
     pub(crate) fn is_checked(&self) -> bool {
         let Batches { reading, next } = &*self.batches.lock();
         let mut batches = reading.iter().chain(next);
-        batches.all(|batch| batch.checked == AuthVersion::of(&self.context))
+        batches.all(|batch| batch.checked == self.context.member.state.get().auth.version())
     }
 
     /// Checks the unconfirmed watches again if users or roles have changed.
@@ -105,7 +90,7 @@ impl Unconfirmed {
     pub(crate) fn check(&self) -> Result<(), Status> {
         let Batches { reading, next } = &mut *self.batches.lock();
         for batch in reading.iter_mut().chain(next) {
-            let version = AuthVersion::of(&self.context);
+            let version = self.context.member.state.get().auth.version();
             let permits = |check: &PermissionCheck<'_>| {
                 batch.ranges.iter().try_for_each(|range| check.range(range))
             };

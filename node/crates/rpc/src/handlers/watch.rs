@@ -22,7 +22,7 @@ use tokio::sync::{Mutex, Notify};
 
 use self::direct::Direct;
 use super::reader::Reader;
-use super::unconfirmed::{AuthVersion, Unconfirmed};
+use super::unconfirmed::Unconfirmed;
 use crate::audited::AuditedCall;
 use crate::cold_reads::without_disk;
 use crate::context::{CallInfo, Context};
@@ -225,7 +225,7 @@ async fn permit_watch(
     };
     let member = &context.member;
     let raft_client = &context.raft_client;
-    let version = AuthVersion::of(context);
+    let version = member.state.get().auth.version();
     let identity = member.permit_read(raft_client, credentials, |check| check.range(&range)).await?;
     reader.set_user(identity.user);
     unconfirmed.add(&range, version);

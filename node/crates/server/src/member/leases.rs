@@ -21,7 +21,10 @@ impl Member {
     ///
     /// A leader that hangs or is isolated fails after the request timeout, so that the client renews
     /// its lease at another member before it expires (etcd issue 15247).
-    pub async fn lease_renew(&self, raft_client: &RaftClient, id: i64) -> Result<i64, api::Error> {
+    ///
+    /// Fails with `AuthOldRevision` if another member leads, runs Quorate, and has newer users or roles
+    /// than those that have permitted the renewal, whose [`auth::Auth::version`] is `auth_version`.
+    pub async fn lease_renew(&self, raft_client: &RaftClient, id: i64, auth_version: Option<u64>) -> Result<i64, api::Error> {
         let deadline = Instant::now() + self.config.raft.request_timeout();
         loop {
             let leader = if self.progress.is_leader() {
@@ -36,9 +39,10 @@ impl Member {
                     result => return result,
                 }
             } else {
-                match self.while_leads(leader, self.lease_renew_at(raft_client, leader, id, deadline)).await {
+                let renewal = self.lease_renew_at(raft_client, leader, id, auth_version, deadline);
+                match self.while_leads(leader, renewal).await {
                     Ok(ttl) => return Ok(ttl),
-                    Err(api::Error::LeaseNotFound) => return Err(api::Error::LeaseNotFound),
+                    Err(error @ (api::Error::LeaseNotFound | api::Error::AuthOldRevision)) => return Err(error),
                     Err(error) => tracing::debug!(%error, "renewing a lease at the leader failed"),
                 }
             }
@@ -56,6 +60,7 @@ impl Member {
         raft_client: &RaftClient,
         leader: MemberId,
         id: i64,
+        auth_version: Option<u64>,
         deadline: Instant,
     ) -> Result<i64, api::Error> {
         let arrived = Instant::now();
@@ -63,7 +68,7 @@ impl Member {
         if soft.leader != Some(leader) {
             return Err(api::Error::LeaderChanged);
         }
-        let ttl = self.peers.lease_renew(leader, id, deadline).await?;
+        let ttl = self.peers.lease_renew(leader, id, auth_version, deadline).await?;
         if !self.peers.runs_quorate(leader) {
             let confirmed = self.confirm_renewal(raft_client, soft.term, arrived);
             let confirmed = tokio::time::timeout_at(deadline.into(), confirmed).await;

@@ -5,7 +5,7 @@
 //!
 //! | request | sent for | the permission is checked by |
 //! |---|---|---|
-//! | `POST /leases` | `LeaseKeepAlive` | the sender, which checks the attached keys against the client's permissions before it forwards the request |
+//! | `POST /leases` | `LeaseKeepAlive` | the sender, which checks the attached keys against the client's permissions before it forwards the request; this member rejects it if its own users or roles are newer |
 //! | `POST /leases/internal` | `LeaseTimeToLive` | the sender, which must check the attached keys against the client's permissions before it responds |
 //! | `POST /members/promote/<id>` | `MemberPromote` | this member, with the client's token in the header `Authorization`, as in etcd |
 //! | `POST /quorate/membership` | `MemberAdd`, `MemberRemove`, `MemberUpdate`, `MemberPromote` | the sender, before it forwards the request |
@@ -190,10 +190,15 @@ impl PeerApi for MemberApi {
         })
     }
 
-    fn lease_renew(&self, lease: i64) -> BoxFuture<'static, Answer<i64>> {
+    fn lease_renew(&self, lease: i64, auth_version: Option<u64>) -> BoxFuture<'static, Answer<i64>> {
         let found = self.get();
         Box::pin(async move {
             let (member, raft_client) = found?;
+            let auth = member.state.get().auth.clone();
+            if auth.is_enabled() && auth_version.is_some_and(|version| version < auth.version()) {
+                let text = api::Error::AuthOldRevision.to_string();
+                return Err(Refusal::text(http::StatusCode::CONFLICT, text));
+            }
             member
                 .lease_renew_here(&raft_client, lease)
                 .await

@@ -158,15 +158,16 @@ impl Peers {
         &self,
         leader: MemberId,
         lease: i64,
+        auth_version: Option<u64>,
         deadline: Instant,
     ) -> Result<i64, api::Error> {
         let mut last = api::Error::NoLeader;
         for (url, deadline) in with_deadlines(&self.urls(leader), Instant::now(), deadline) {
-            match self.peer_client(deadline).lease_renew(&url, lease).await {
+            match self.peer_client(deadline).lease_renew(&url, lease, auth_version).await {
                 Ok(ttl) => return Ok(ttl),
                 Err(error) => last = lease_error(&error),
             }
-            if last == api::Error::LeaseNotFound {
+            if matches!(last, api::Error::LeaseNotFound | api::Error::AuthOldRevision) {
                 break;
             }
         }
@@ -357,6 +358,7 @@ fn lease_error(error: &rafthttp::Error) -> api::Error {
         rafthttp::Error::Status { status: 404, body, .. } if body.contains("lease not found") => {
             api::Error::LeaseNotFound
         }
+        rafthttp::Error::Status { status: 409, .. } => api::Error::AuthOldRevision,
         rafthttp::Error::Timeout { .. } => api::Error::Timeout,
         other => api::Error::Other(other.to_string().into()),
     }
