@@ -216,7 +216,6 @@ fn rpc(given: &Given, requests: &Requests, extensive_metrics: bool) -> Result<rp
         watch_progress_notify_interval: requests.watch_progress_notify_interval,
         extensive_metrics,
         has_usage: given.bool("usage"),
-        requires_certificates: given.bool("client-cert-auth") || given.is_set("trusted-ca-file"),
         shown_settings: rpc::ShownSettings::default(),
     })
 }

@@ -39,8 +39,6 @@ pub struct Config {
     pub extensive_metrics: bool,
     /// `--usage`: count calls by prefix and client, and serve the Usage service.
     pub has_usage: bool,
-    /// Whether clients need a certificate, which the readers of the metrics may not have.
-    pub requires_certificates: bool,
     pub shown_settings: ShownSettings,
 }
 

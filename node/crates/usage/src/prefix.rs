@@ -5,6 +5,19 @@ const PREFIX_BYTES_MAX: usize = 128;
 
 pub(crate) const KUBERNETES: &str = "/registry/";
 
+/// The folders of Kubernetes' own resource types.
+const BUILT_IN: &str = "
+    apiextensions.k8s.io/customresourcedefinitions apiregistration.k8s.io/apiservices
+    certificatesigningrequests clusterrolebindings clusterroles configmaps controllerrevisions
+    controllers cronjobs csidrivers csinodes csistoragecapacities daemonsets deployments deviceclasses
+    endpointslices events flowschemas horizontalpodautoscalers ingress ingressclasses ipaddresses jobs
+    leases limitranges masterleases minions mutatingwebhookconfigurations namespaces networkpolicies
+    persistentvolumeclaims persistentvolumes poddisruptionbudgets pods podtemplates priorityclasses
+    prioritylevelconfigurations ranges replicasets resourceclaims resourceclaimtemplates resourcequotas
+    resourceslices rolebindings roles runtimeclasses secrets serviceaccounts servicecidrs
+    services/endpoints services/specs statefulsets storageclasses validatingadmissionpolicies
+    validatingadmissionpolicybindings validatingwebhookconfigurations volumeattachments";
+
 /// The resource type of a key of Kubernetes, otherwise the first two folders. It ends with a slash,
 /// or is empty.
 pub(crate) fn of(key: &[u8]) -> &[u8] {
@@ -23,9 +36,11 @@ pub(crate) fn folders(key: &[u8], count: usize) -> &[u8] {
     &key[..last.map_or(0, |(at, _)| at + 1)]
 }
 
-/// Whether a prefix of a report is a resource type of Kubernetes.
+/// Whether a prefix of a report is a built-in resource type of Kubernetes, and so reveals no name that
+/// a user has chosen. Other programs have keys below `/registry/` too.
 pub fn is_kubernetes(prefix: &str) -> bool {
-    prefix.starts_with(KUBERNETES)
+    let name = prefix.strip_prefix(KUBERNETES).and_then(|name| name.strip_suffix('/'));
+    name.is_some_and(|name| BUILT_IN.split_whitespace().any(|known| known == name))
 }
 
 /// The prefix in a report.

@@ -165,9 +165,9 @@ fn a_member_etcd_and_a_snapshot_have_the_same_space() {
         let text = run(&["top", "--endpoints", &endpoint]).expect("a report");
         assert!(text.contains(r"/odd/\x1b[2J") && !text.contains('\x1b'), "{text}");
         let metrics = http(&endpoint, "GET /metrics HTTP/1.0");
-        let series = "quorate_usage_live_bytes{prefix=\"/app/big/\"} 119000\n";
+        let series = "quorate_usage_keys{prefix=\"/registry/secrets/\"} 1\n";
         assert_eq!(metrics.contains(series), is_counted);
-        assert_eq!(metrics.contains(r#"{prefix="/odd/\\x1b[2J\"\\xff/"}"#), is_counted);
+        assert!(!metrics.contains("/app/") && !metrics.contains("/odd/"), "{metrics}");
 
         let file = cluster.dir().join("snapshot.db");
         let path = file.to_str().expect("UTF-8");
@@ -187,15 +187,20 @@ fn a_member_etcd_and_a_snapshot_have_the_same_space() {
 }
 
 #[test]
-fn with_client_certificates_the_metrics_name_no_prefix() {
-    let spec = Spec::of(Kind::Quorate, 1).flag("--client-cert-auth");
-    let Some(cluster) = Cluster::start(&spec) else {
-        return report_skipped_test("usage_metrics", "etcdctl is missing; run `make tools`");
+fn the_metrics_name_no_client_and_no_folder_that_a_user_has_chosen() {
+    let Some((cluster, endpoint)) = one(Kind::Quorate, &[]) else {
+        return report_skipped_test("usage_metrics", MISSING);
     };
-    cluster.etcdctl().ok(&["put", "/private/k", "v"]);
-    let metrics = http(&cluster.members[0].endpoint(), "GET /metrics HTTP/1.0");
-    assert!(metrics.contains("quorate_usage_prefix_requests_per_minute"));
-    assert!(!metrics.contains("/private/"), "{metrics}");
+    for key in ["/private/k", "/registry/private/k", "/registry/a.io/private/k", "/registry/pods/private/k"] {
+        cluster.etcdctl().ok(&["put", key, "v"]);
+    }
+    // It starts a scan, and shows what the metrics leave out.
+    let report = top(&["--endpoints", &endpoint]).to_string();
+    assert!(report.contains("/registry/private/") && report.contains("127.0.0.1 Put"), "{report}");
+    let metrics = http(&endpoint, "GET /metrics HTTP/1.0");
+    assert!(metrics.contains("quorate_usage_keys{prefix=\"/registry/pods/\"} 1\n"), "{metrics}");
+    assert!(metrics.contains("quorate_usage_keys{prefix=\"(other)\"} 3\n"), "{metrics}");
+    assert!(!metrics.contains("private") && !metrics.contains("127.0.0.1"), "{metrics}");
 }
 
 #[test]

@@ -39,39 +39,33 @@ pub(crate) async fn report(
     Ok(report)
 }
 
-/// Writes the metrics. Everybody may read them, so with auth or client certificates they name no
-/// client, and no prefix except the resource types of Kubernetes.
+/// Writes the metrics. Everybody may read them, also a web page, so they name no client, and no
+/// prefix except the built-in resource types of Kubernetes.
 pub(crate) fn write(context: &Context, text: &mut Text) {
     if !context.config.has_usage {
         return;
     }
-    let is_open =
-        !context.config.requires_certificates && !context.member.state.get().auth.is_enabled();
-    let is_public = |name: &str| is_open || usage::is_kubernetes(name);
-    let prefix = |name: &str| format!("prefix=\"{name}\"");
-    let client = |name: &str| format!("client=\"{name}\"");
     let space = context.shared.scans.last_space();
     let prefixes = space.unwrap_or_default().prefixes;
     let of_space = |amount: fn(&usage::Prefix) -> u64| {
-        let rows = prefixes.iter().map(|row| (&*row.prefix, amount(row)));
-        series(prefix, rows, is_public)
+        by_prefix(prefixes.iter().map(|row| (&*row.prefix, amount(row))))
     };
     text.labelled(
         "quorate_usage_keys",
         "gauge",
-        "Live keys of the largest prefixes, at the last scan that a client has asked for.",
+        "Live keys by resource type of Kubernetes, at the last scan that a client has asked for.",
         &of_space(|row| row.keys),
     );
     text.labelled(
         "quorate_usage_live_bytes",
         "gauge",
-        "Bytes of live keys and values of the largest prefixes, at the last scan.",
+        "Bytes of live keys and values by resource type of Kubernetes, at the last scan.",
         &of_space(|row| row.live_bytes),
     );
     text.labelled(
         "quorate_usage_history_bytes",
         "gauge",
-        "Bytes of older revisions of the largest prefixes, at the last scan.",
+        "Bytes of older revisions by resource type of Kubernetes, at the last scan.",
         &of_space(|row| row.history_bytes),
     );
     fn per_minute(rate: &Rate) -> (&str, u64) {
@@ -81,28 +75,25 @@ pub(crate) fn write(context: &Context, text: &mut Text) {
     text.labelled(
         "quorate_usage_prefix_requests_per_minute",
         "gauge",
-        "Requests of the last minute for the busiest prefixes.",
-        &series(prefix, load.prefixes.iter().map(per_minute), is_public),
+        "Requests of the last minute by resource type of Kubernetes.",
+        &by_prefix(load.prefixes.iter().map(per_minute)),
     );
+    let of_clients: u64 = load.clients.iter().map(|rate| per_minute(rate).1).sum();
     text.labelled(
         "quorate_usage_client_requests_per_minute",
         "gauge",
-        "Requests of the last minute from the busiest clients.",
-        &series(client, load.clients.iter().map(per_minute), |_| is_open),
+        "Requests of the last minute from all clients; the label names none.",
+        &[(format!("client=\"{}\"", usage::OTHER), of_clients)],
     );
 }
 
 /// The first rows that may be named, and the sum of the rest.
-fn series<'a>(
-    label: impl Fn(&str) -> String,
-    rows: impl Iterator<Item = (&'a str, u64)>,
-    is_public: impl Fn(&str) -> bool,
-) -> Vec<(String, u64)> {
-    let labels = |name: &str| label(&name.replace('\\', "\\\\").replace('"', "\\\""));
+fn by_prefix<'a>(rows: impl Iterator<Item = (&'a str, u64)>) -> Vec<(String, u64)> {
+    let labels = |name: &str| format!("prefix=\"{name}\"");
     let mut series = Vec::new();
     let mut rest = 0;
     for (name, amount) in rows {
-        if series.len() < LABELS_MAX && name != usage::OTHER && is_public(name) {
+        if series.len() < LABELS_MAX && usage::is_kubernetes(name) {
             series.push((labels(name), amount))
         } else {
             rest += amount
