@@ -185,6 +185,19 @@ fn without_ids(header: &mut Option<pb::ResponseHeader>) {
     }
 }
 
+/// etcd 3.7 shows no leases in a range with `keys_only`.
+fn without_leases_of_keys(txn: &mut pb::TxnResponse) {
+    for response in txn.responses.iter_mut().filter_map(|op| op.response.as_mut()) {
+        match response {
+            pb::response_op::Response::ResponseRange(range) => {
+                range.kvs.iter_mut().filter(|kv| kv.value.is_empty()).for_each(|kv| kv.lease = 0);
+            }
+            pb::response_op::Response::ResponseTxn(nested) => without_leases_of_keys(nested),
+            _ => {}
+        }
+    }
+}
+
 fn expected(kind: u8, bytes: &[u8]) -> Response {
     const VALID: &str = "a recorded response";
     let mut response = match kind {
@@ -244,8 +257,13 @@ fn assert_answer(outcome: Outcome, answer: &Answer) {
             let mut ours = result.unwrap_or_else(|error| panic!("entry {index}: {error}"));
             if let Response::Txn(txn) = &mut ours {
                 without_ids(&mut txn.header);
+                without_leases_of_keys(txn);
             }
-            assert_eq!(ours, expected(*kind, bytes), "entry {index}");
+            let mut theirs = expected(*kind, bytes);
+            if let Response::Txn(txn) = &mut theirs {
+                without_leases_of_keys(txn);
+            }
+            assert_eq!(ours, theirs, "entry {index}");
         }
         Answer::Rejected(code, text) => {
             let error = result.expect_err("rejected");

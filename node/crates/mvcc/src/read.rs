@@ -33,8 +33,10 @@ pub struct RangeOptions<'a> {
     pub limit: i64,
     /// Return only the number of keys.
     pub count_only: bool,
-    /// Return keys, revisions and versions from the index alone, without value and lease.
+    /// Return keys, revisions and versions from the index, without the value.
     pub keys_only: bool,
+    /// With `keys_only`: return the leases too, for which the records that may have one are read.
+    pub with_leases: bool,
     /// Count all keys of the range even if the limit ends the read earlier.
     pub total_count: bool,
     /// Counts the memory of the result; see [`MeteredView`].
@@ -253,7 +255,7 @@ impl Mvcc {
         let mut kvs = Vec::new();
         let walked = self.walk(options, pinned, &mut |view, found| {
             let modified = found.located.modified;
-            let Some(kv) = found.pair(|| fetch(view, modified))? else {
+            let Some(kv) = found.pair(options, || fetch(view, modified))? else {
                 return Ok(false);
             };
             options.meter(&kv)?;
@@ -405,7 +407,7 @@ pub(crate) fn range_inside(
     if !options.count_only {
         for found in lookup.chunk(&state.index, at, None, lookup.limit, usize::MAX).found {
             let modified = found.located.modified;
-            if let Some(kv) = found.pair(|| record(modified))? {
+            if let Some(kv) = found.pair(options, || record(modified))? {
                 options.meter(&kv)?;
                 result.kvs.push(kv);
             }
@@ -446,7 +448,7 @@ struct Chunk {
 
 struct Found {
     located: Located,
-    /// Set only if the pair can be built without reading the record.
+    /// Set only if the value is not wanted.
     key: Option<Bytes>,
 }
 
@@ -455,20 +457,21 @@ impl Found {
     /// otherwise from the record.
     fn pair(
         self,
+        options: &RangeOptions<'_>,
         record: impl FnOnce() -> Result<Option<KeyValue>, Error>,
     ) -> Result<Option<KeyValue>, Error> {
+        let needs_lease = options.with_leases && self.located.may_have_lease;
         match (self.key, self.located.origin) {
             (None, _) => record(),
-            (Some(key), Some(origin)) => Ok(Some(KeyValue {
+            (Some(key), Some(origin)) if !needs_lease => Ok(Some(KeyValue {
                 key,
                 create_revision: origin.created,
                 mod_revision: self.located.modified.main,
                 version: origin.version,
                 ..KeyValue::default()
             })),
-            (Some(_), None) => {
-                Ok(record()?.map(|kv| KeyValue { value: Bytes::new(), lease: 0, ..kv }))
-            }
+            // The key of the record would keep its value in memory.
+            (Some(key), _) => Ok(record()?.map(|kv| KeyValue { key, value: Bytes::new(), ..kv })),
         }
     }
 }

@@ -4,7 +4,8 @@
 //!   revision filter, the whole range is read first.
 //! - `count` is the number of keys in the range, regardless of limit and filters.
 //! - `header.revision` is the current revision, also for a read of an older one.
-//! - `keys_only` is answered from the index, and so without `lease`, unless sorted by value.
+//! - `keys_only` is answered from the index, except for keys with a lease and for replaced revisions.
+//!   It shows the leases, as in etcd 3.6; etcd 3.7 leaves them out.
 
 use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
@@ -42,6 +43,7 @@ pub(crate) fn range_with_total(
         limit,
         count_only: request.count_only,
         keys_only: request.keys_only && request.sort_target() != SortTarget::Value,
+        with_leases: true,
         total_count,
         meter: None,
     })?;

@@ -89,9 +89,6 @@ impl Model {
         if request.keys_only {
             for kv in &mut kvs {
                 kv.value = Bytes::new();
-                if request.sort_target() != SortTarget::Value {
-                    kv.lease = 0;
-                }
             }
         }
         Ok(pb::RangeResponse { header, kvs, more, count })

@@ -232,18 +232,12 @@ fn a_watch_and_an_observer_end_with_their_permission_and_not_with_their_token() 
 }
 
 #[test]
-fn quorate_keeps_three_defects_of_etcd() {
+fn quorate_keeps_two_defects_of_etcd() {
     for kind in [Kind::Etcd, Kind::Quorate] {
         let Some((cluster, mut client)) = start(kind) else {
             return;
         };
         let call = |request| client.call(Caller::Root, &request);
-
-        // A range of keys shows no lease.
-        call(Request::LeaseGrant(1)).expect("a new lease");
-        call(Request::Put(pb::PutRequest { lease: 1, ..put("a", "1") })).expect("a put");
-        let keys = pb::RangeRequest { keys_only: true, ..range("a", "") };
-        assert_eq!(pairs_of(&client, &Request::Range(keys))[0].lease, 0, "{kind:?}");
 
         // Nested transactions may put and delete one key, in this order.
         let putting = txn_op(vec![put_op("b", "1")], vec![]);

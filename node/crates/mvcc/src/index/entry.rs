@@ -26,6 +26,8 @@ pub(crate) struct Located {
     /// ended generation whose beginning was removed by a compaction or is missing after a restart;
     /// the record itself contains both.
     pub origin: Option<Origin>,
+    /// False if the record has no lease. The index has this only for the last revision of a key.
+    pub may_have_lease: bool,
 }
 
 /// Create revision and version of a key.
@@ -143,13 +145,14 @@ impl Entry {
             return self.is_live().then(|| Located {
                 modified: self.modified(),
                 origin: Some(Origin { created: self.created, version: self.version() }),
+                may_have_lease: self.state & LEASED != 0,
             });
         }
         let older = self.history.revisions();
         let place = older.partition_point(|revision| revision.main <= at).checked_sub(1)?;
         let found = older[place];
         (!found.is_tombstone())
-            .then(|| Located { modified: found.revision(), origin: self.origin_of(place) })
+            .then(|| Located { modified: found.revision(), origin: self.origin_of(place), may_have_lease: true })
     }
 
     /// Removes the revisions that no read at `at` or later needs and appends them to `removed`,

@@ -29,13 +29,13 @@ pub(super) enum Deviation {
     WatchOutlivesPermission,
 }
 
-const OF_BOTH: [Deviation; 3] = [
-    Deviation::KeysWithoutLease,
+const OF_BOTH: [Deviation; 2] = [
     Deviation::DeleteAfterSiblingPut,
     Deviation::NestedComparisonSeesOldState,
 ];
 
-const ONLY_OF_ETCD: [Deviation; 6] = [
+const ONLY_OF_ETCD: [Deviation; 7] = [
+    Deviation::KeysWithoutLease,
     Deviation::WatchOutlivesPermission,
     Deviation::LimitBeforeSort,
     Deviation::StreamSortsEachChunk,
