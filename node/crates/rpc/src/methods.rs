@@ -151,8 +151,8 @@ methods! {
             "LeaseLeases" at "/v3/lease/leases" | "/v3/kv/lease/leases":
                 unary(pb::LeaseLeasesRequest) => lease::leases,
                 audit: |_| only_denials(),
-                needs: |_| User(Own),
-                while_withdrawn: |_| Served;
+                needs: |_| User(Current),
+                while_withdrawn: |_| Explained;
         }
     }
     rare {

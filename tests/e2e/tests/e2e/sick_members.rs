@@ -133,6 +133,9 @@ fn a_member_whose_disk_hangs_sends_its_clients_away_and_returns() {
     assert_eq!(rejected.message(), api::Error::NotExecuted.text());
     let rejected = count(sick, "before", false).expect_err("it has withdrawn");
     assert_eq!(rejected.message(), api::Error::Withdrawn.text());
+    let mut leases = LeaseClient::new(channel(&sick.endpoint()));
+    let listed = runtime().block_on(leases.lease_leases(pb::LeaseLeasesRequest {}));
+    assert_eq!(listed.expect_err("it has withdrawn").message(), api::Error::Withdrawn.text());
     assert_probe(sick, "/health", 503, "DiskHangs");
     assert_probe(sick, "/readyz", 503, "DiskHangs");
     assert_probe(sick, "/livez", 200, "ok");

@@ -84,7 +84,7 @@ pub(crate) async fn time_to_live(
     Ok(response)
 }
 
-/// `Lease.LeaseLeases`
+/// `Lease.LeaseLeases`. It is linearizable, because its admission waits for a read index.
 pub(crate) async fn leases(
     context: Arc<Context>,
     credentials: Credentials,
