@@ -108,7 +108,7 @@ impl Applier {
             Membership::load(&view, old.cluster_id(), old.local_id(), old.learners_max())?;
         // Users and roles come first, so that the old ones permit no read of anything newer.
         self.auth.reload(&view)?;
-        self.mvcc.watch_hub().cancel_denied();
+        self.mvcc().watch_hub().cancel_denied();
         self.alarms.reload(&view)?;
         drop(view);
         let restored = self.mvcc.replace(indexed, &mut writer).map_err(at_start)?;

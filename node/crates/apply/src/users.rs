@@ -27,7 +27,7 @@ impl Applier {
         } else if changes_auth(request) {
             let changed = self.change_auth(request, caller);
             if changed.is_ok() && may_end_reading(request) {
-                self.mvcc.watch_hub().cancel_denied();
+                self.mvcc().watch_hub().cancel_denied();
             }
             changed.map(|()| String::new())
         } else {

@@ -295,7 +295,12 @@ impl PeerClient {
     /// `POST /leases` at the leader: renews a lease; returns its time to live in seconds.
     /// [`Error::Status`]: 404 if there is no such lease, 408 if the leader has not applied its log
     /// yet, 409 if it runs Quorate and has newer users or roles than `auth_version`.
-    pub async fn lease_renew(&self, url: &str, lease: i64, auth_version: Option<u64>) -> Result<i64, Error> {
+    pub async fn lease_renew(
+        &self,
+        url: &str,
+        lease: i64,
+        auth_version: Option<u64>,
+    ) -> Result<i64, Error> {
         const PATH: &str = "/leases";
         let (requested_url, body) =
             self.post_lease(url, PATH, leases::renew_request(lease), auth_version).await?;
@@ -345,7 +350,10 @@ impl PeerClient {
         headers.insert(http::header::CONTENT_TYPE, protobuf);
         if let Some(version) = auth_version {
             let version = HeaderValue::try_from(format!("{version:x}"));
-            headers.insert(header::AUTH_VERSION, version.expect("hexadecimal digits are a valid header"));
+            headers.insert(
+                header::AUTH_VERSION,
+                version.expect("hexadecimal digits are a valid header"),
+            );
         }
         // A renewal may arrive twice, so a connection may be reused.
         let answer = self.exchange(&peer, path, request).await?;

@@ -110,7 +110,8 @@ pub trait PeerApi: Send + Sync + 'static {
 
     /// `POST /leases`: renews a lease if this member is the leader; returns its time to live in
     /// seconds. A Quorate sender adds the version of the users and roles that have permitted it.
-    fn lease_renew(&self, lease: i64, auth_version: Option<u64>) -> BoxFuture<'static, Answer<i64>>;
+    fn lease_renew(&self, lease: i64, auth_version: Option<u64>)
+    -> BoxFuture<'static, Answer<i64>>;
 
     /// `POST /leases/internal`: the time to live, on request with the attached keys.
     fn lease_time_to_live(

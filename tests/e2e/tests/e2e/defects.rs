@@ -177,7 +177,8 @@ fn a_watch_and_an_observer_end_with_their_permission_and_not_with_their_token() 
         });
         let requests = client.by(Caller::User, tokio_stream::iter(creates.collect::<Vec<_>>()));
         let mut watches = WatchClient::new(client.channel.clone());
-        let mut stream = runtime().block_on(watches.watch(requests)).expect("it opens").into_inner();
+        let mut stream =
+            runtime().block_on(watches.watch(requests)).expect("it opens").into_inner();
         for _ in keys {
             assert!(next(&mut stream).expect("no error").is_some_and(|created| !created.canceled));
         }
@@ -216,7 +217,9 @@ fn a_watch_and_an_observer_end_with_their_permission_and_not_with_their_token() 
         ..Default::default()
     };
     let mut auth = AuthClient::new(client.channel.clone());
-    runtime().block_on(auth.user_change_password(client.by(Caller::Root, new_password))).expect("root may");
+    runtime()
+        .block_on(auth.user_change_password(client.by(Caller::Root, new_password)))
+        .expect("root may");
     grant(&client, Type::Write, "b", "");
     for command in ["put a 2", "put b 2", "put c 2", "put e/1 third"] {
         admin(command);

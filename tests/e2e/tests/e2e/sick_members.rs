@@ -201,7 +201,9 @@ fn a_deleted_user_renews_no_lease_at_a_member_that_has_withdrawn() {
             let mut leases = LeaseClient::new(client.channel.clone());
             let requests = futures::stream::iter([pb::LeaseKeepAliveRequest { id }]);
             let requests = client.by(Caller::User, requests);
-            runtime().block_on(async { leases.lease_keep_alive(requests).await?.into_inner().message().await })
+            runtime().block_on(async {
+                leases.lease_keep_alive(requests).await?.into_inner().message().await
+            })
         };
         renew().expect("it serves");
 

@@ -191,7 +191,12 @@ fn the_metrics_name_no_client_and_no_folder_that_a_user_has_chosen() {
     let Some((cluster, endpoint)) = one(Kind::Quorate, &[]) else {
         return report_skipped_test("usage_metrics", MISSING);
     };
-    for key in ["/private/k", "/registry/private/k", "/registry/a.io/private/k", "/registry/pods/private/k"] {
+    for key in [
+        "/private/k",
+        "/registry/private/k",
+        "/registry/a.io/private/k",
+        "/registry/pods/private/k",
+    ] {
         cluster.etcdctl().ok(&["put", key, "v"]);
     }
     // It starts a scan, and shows what the metrics leave out.

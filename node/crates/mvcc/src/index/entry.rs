@@ -151,8 +151,11 @@ impl Entry {
         let older = self.history.revisions();
         let place = older.partition_point(|revision| revision.main <= at).checked_sub(1)?;
         let found = older[place];
-        (!found.is_tombstone())
-            .then(|| Located { modified: found.revision(), origin: self.origin_of(place), may_have_lease: true })
+        (!found.is_tombstone()).then(|| Located {
+            modified: found.revision(),
+            origin: self.origin_of(place),
+            may_have_lease: true,
+        })
     }
 
     /// Removes the revisions that no read at `at` or later needs and appends them to `removed`,

@@ -528,7 +528,13 @@ impl Hub {
     }
 
     /// Removes a watcher. The events that are already queued for it precede the response.
-    pub(super) fn cancel(&mut self, stream: StreamKey, watch_id: i64, is_denied: bool, wakes: &mut Wakes) {
+    pub(super) fn cancel(
+        &mut self,
+        stream: StreamKey,
+        watch_id: i64,
+        is_denied: bool,
+        wakes: &mut Wakes,
+    ) {
         let Some(own) = self.streams.get_mut(&stream) else {
             return;
         };

@@ -197,7 +197,8 @@ async fn send_leaders(
         let mut revision = leader.header.as_ref().map_or(0, |header| header.revision);
         if leader.kv.is_none() {
             awaited = None;
-            let watcher = Watcher::new(context, Some(&reader), &prefix.key, &prefix.end, revision + 1);
+            let watcher =
+                Watcher::new(context, Some(&reader), &prefix.key, &prefix.end, revision + 1);
             if let Response::Events { events, .. } = watcher.next().await
                 && let Some(event) = events.iter().find(|event| !event.change.tombstone)
             {
@@ -227,7 +228,8 @@ async fn send_leaders(
             drop(room);
         }
         drop(leader);
-        let followed = Box::pin(send_values(context, &reader, &key, revision + 1, &mut sent, sender));
+        let followed =
+            Box::pin(send_values(context, &reader, &key, revision + 1, &mut sent, sender));
         if let Followed::Resigned = followed.await {
             sent = 0;
         }

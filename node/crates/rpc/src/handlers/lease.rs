@@ -192,8 +192,7 @@ async fn renew(
     };
     let auth = member.state.get().auth.clone();
     // etcd does not compare its users with those of this member.
-    let leader = raftpb::MemberId(member.progress.leader());
-    let mut renewed = if lags && auth.is_enabled() && !member.peers.runs_quorate(leader) {
+    let mut renewed = if lags && auth.is_enabled() && !member.leader_runs_quorate() {
         Err(api::Error::AuthOldRevision)
     } else {
         attempt(Some(auth.version())).await?

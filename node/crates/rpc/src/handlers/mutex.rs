@@ -168,7 +168,8 @@ impl Acquisition {
             Err(status) => {
                 let deadline = Instant::now() + WITHDRAW_WAIT;
                 let mut withdraw = std::pin::pin!(self.withdraw(deadline));
-                let is_late = tokio::time::timeout_at(deadline.into(), &mut withdraw).await.is_err();
+                let is_late =
+                    tokio::time::timeout_at(deadline.into(), &mut withdraw).await.is_err();
                 let _ = answer.send(Err(status));
                 if is_late {
                     withdraw.await;

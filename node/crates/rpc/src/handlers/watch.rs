@@ -226,7 +226,8 @@ async fn permit_watch(
     let member = &context.member;
     let raft_client = &context.raft_client;
     let version = member.state.get().auth.version();
-    let identity = member.permit_read(raft_client, credentials, |check| check.range(&range)).await?;
+    let identity =
+        member.permit_read(raft_client, credentials, |check| check.range(&range)).await?;
     reader.set_user(identity.user);
     unconfirmed.add(&range, version);
     Ok(())

@@ -24,7 +24,12 @@ impl Member {
     ///
     /// Fails with `AuthOldRevision` if another member leads, runs Quorate, and has newer users or roles
     /// than those that have permitted the renewal, whose [`auth::Auth::version`] is `auth_version`.
-    pub async fn lease_renew(&self, raft_client: &RaftClient, id: i64, auth_version: Option<u64>) -> Result<i64, api::Error> {
+    pub async fn lease_renew(
+        &self,
+        raft_client: &RaftClient,
+        id: i64,
+        auth_version: Option<u64>,
+    ) -> Result<i64, api::Error> {
         let deadline = Instant::now() + self.config.raft.request_timeout();
         loop {
             let leader = if self.progress.is_leader() {
@@ -42,7 +47,9 @@ impl Member {
                 let renewal = self.lease_renew_at(raft_client, leader, id, auth_version, deadline);
                 match self.while_leads(leader, renewal).await {
                     Ok(ttl) => return Ok(ttl),
-                    Err(error @ (api::Error::LeaseNotFound | api::Error::AuthOldRevision)) => return Err(error),
+                    Err(error @ (api::Error::LeaseNotFound | api::Error::AuthOldRevision)) => {
+                        return Err(error);
+                    }
                     Err(error) => tracing::debug!(%error, "renewing a lease at the leader failed"),
                 }
             }
@@ -51,6 +58,11 @@ impl Member {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
+    }
+
+    /// Whether the leader is known to run Quorate.
+    pub fn leader_runs_quorate(&self) -> bool {
+        self.peers.runs_quorate(MemberId(self.progress.leader()))
     }
 
     /// Renews a lease at another member. A leader that runs etcd also answers after it was replaced,

@@ -190,7 +190,11 @@ impl PeerApi for MemberApi {
         })
     }
 
-    fn lease_renew(&self, lease: i64, auth_version: Option<u64>) -> BoxFuture<'static, Answer<i64>> {
+    fn lease_renew(
+        &self,
+        lease: i64,
+        auth_version: Option<u64>,
+    ) -> BoxFuture<'static, Answer<i64>> {
         let found = self.get();
         Box::pin(async move {
             let (member, raft_client) = found?;

@@ -919,12 +919,14 @@ fn leases() -> Vec<Call> {
         Call::unary("attached", PUT, &pb::PutRequest { lease: 100, ..put("l2", "x") }),
         Call::unary("attached", PUT, &pb::PutRequest { lease: 100, ..put("l1", "x") }),
         Call::unary("with the lease", RANGE, &range("l", "m")),
-        Call::unary("keys", RANGE, &pb::RangeRequest { keys_only: true, ..range("l", "m") }).masked(|payload| {
-            // Only Quorate shows the leases.
-            let mut response = pb::RangeResponse::decode(payload.clone()).expect("the response is valid");
-            response.kvs.iter_mut().for_each(|kv| kv.lease = 0);
-            response.encode_to_vec().into()
-        }),
+        Call::unary("keys", RANGE, &pb::RangeRequest { keys_only: true, ..range("l", "m") })
+            .masked(|payload| {
+                // Only Quorate shows the leases.
+                let mut response =
+                    pb::RangeResponse::decode(payload.clone()).expect("the response is valid");
+                response.kvs.iter_mut().for_each(|kv| kv.lease = 0);
+                response.encode_to_vec().into()
+            }),
         Call::unary("unknown", TIME_TO_LIVE, &ttl(999, true)),
         Call::unary("none", TIME_TO_LIVE, &ttl(0, false)),
         Call::unary("known", TIME_TO_LIVE, &ttl(100, false)).masked(remaining),

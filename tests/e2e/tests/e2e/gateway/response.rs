@@ -141,6 +141,13 @@ fn mask(value: &mut Value, path: &str, member: Option<u64>) {
         Value::Object(fields) => fields,
         _ => return,
     };
+    // Only Quorate shows the lease in a range with `keys_only`.
+    if fields.contains_key("create_revision")
+        && !fields.contains_key("value")
+        && path.contains("/kv/")
+    {
+        fields.remove("lease");
+    }
     for (name, value) in fields {
         mask(value, path, member);
         let text = value.as_str().unwrap_or_default();

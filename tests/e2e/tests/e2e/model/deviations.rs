@@ -29,10 +29,8 @@ pub(super) enum Deviation {
     WatchOutlivesPermission,
 }
 
-const OF_BOTH: [Deviation; 2] = [
-    Deviation::DeleteAfterSiblingPut,
-    Deviation::NestedComparisonSeesOldState,
-];
+const OF_BOTH: [Deviation; 2] =
+    [Deviation::DeleteAfterSiblingPut, Deviation::NestedComparisonSeesOldState];
 
 const ONLY_OF_ETCD: [Deviation; 7] = [
     Deviation::KeysWithoutLease,

@@ -86,9 +86,11 @@ impl Watch {
     /// Expects the end of a watch that has received its events, and has then lost its permission.
     pub(super) fn expect_denial(&mut self) {
         match self.message() {
-            Ok(Some(last)) if last.canceled && last.cancel_reason.ends_with("permission denied") => {}
+            Ok(Some(last))
+                if last.canceled && last.cancel_reason.ends_with("permission denied") => {}
             Err(status)
-                if status.code() == Code::Unavailable && status.message().contains(CREATE_AGAIN) => {}
+                if status.code() == Code::Unavailable
+                    && status.message().contains(CREATE_AGAIN) => {}
             other => panic!("no denial for {:?}: {other:?}", self.request),
         }
     }

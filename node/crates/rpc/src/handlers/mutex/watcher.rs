@@ -18,7 +18,13 @@ pub(crate) struct Watcher {
 
 impl Watcher {
     /// Without a `reader`, no permission is checked. The other arguments are those of a watch request.
-    pub(crate) fn new(context: &Context, reader: Option<&Arc<Reader>>, key: &[u8], end: &[u8], start_revision: i64) -> Self {
+    pub(crate) fn new(
+        context: &Context,
+        reader: Option<&Arc<Reader>>,
+        key: &[u8],
+        end: &[u8],
+        start_revision: i64,
+    ) -> Self {
         let wake = Arc::new(Notify::new());
         let stream = context.member.state.get().mvcc.watch_stream({
             let wake = wake.clone();
