@@ -725,6 +725,13 @@ impl Hub {
     }
 }
 
+impl Stream {
+    pub(super) fn permits(&self, watched: &Watched) -> bool {
+        let (key, range_end) = watched.as_request();
+        self.permit.as_ref().is_none_or(|permit| permit.may_read(key, range_end))
+    }
+}
+
 impl Watcher {
     /// Returns `false` if the queue is full.
     pub(super) fn push(&mut self, revision: i64, events: Events, wakes: &mut Wakes) -> bool {

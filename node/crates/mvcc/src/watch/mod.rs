@@ -28,6 +28,7 @@
 //! transactions, and [`WatchStream::progress_tick`] at regular intervals.
 
 mod budget;
+mod denied;
 mod direct;
 mod event;
 mod flush;
