@@ -195,14 +195,6 @@ cilium-allocator: {}
 
 vitess:
   entries:
-    - tests: [TestEtcd2Topo]
-      outcome: fail
-      output: Unlock(test_keyspace) timed out
-      also_with_etcd: true
-      reason: >-
-        TryLock looks for a lease in a range with keys_only, which etcd 3.7 leaves out, and then waits for the lock.
-        The checks of this function after checkShardWithLock do not run.
-
     - tests: [TestEtcd2TopoGetTabletsPartialResults]
       outcome: fail
       output: '"vtctldclient": executable file not found'
