@@ -1,5 +1,5 @@
 //! The steps that write directly, without the planner: finalizers, certificates, the NetworkPolicy,
-//! the Services, the labels of volume claims, users and roles, the marks of the token key.
+//! the Services, owners, the labels of volume claims, users and roles, the marks of the token key.
 //!
 //! None of them changes the membership, or creates or deletes a Pod or a volume claim.
 
@@ -8,6 +8,7 @@ pub(crate) mod certificates;
 pub(crate) mod claims;
 pub(crate) mod finalizers;
 pub(crate) mod network_policy;
+pub(crate) mod owners;
 pub(crate) mod services;
 pub(crate) mod token_key;
 
@@ -21,12 +22,18 @@ pub(crate) struct WriteErrors {
     pub services: Option<Error>,
     pub network_policy: Option<Error>,
     pub claims: Option<Error>,
+    pub owners: Option<Error>,
     pub auth: Option<Error>,
 }
 
 impl WriteErrors {
     /// The one error that the status reports: the first in the order of the fields.
     pub(crate) fn first(self) -> Option<Error> {
-        self.certificates.or(self.services).or(self.network_policy).or(self.claims).or(self.auth)
+        self.certificates
+            .or(self.services)
+            .or(self.network_policy)
+            .or(self.claims)
+            .or(self.owners)
+            .or(self.auth)
     }
 }

@@ -14,6 +14,7 @@ pub(crate) mod backup_pods;
 pub(crate) mod default_image;
 pub(crate) mod desired;
 mod disk_test;
+mod leftovers;
 mod member_facts;
 mod membership;
 pub(crate) mod migration;
@@ -24,18 +25,13 @@ pub(crate) mod poll;
 mod volume_facts;
 pub(crate) mod volume_nodes;
 
-use std::sync::Arc;
-
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kube::ResourceExt as _;
 use manifests::HostTemplate;
-use planner::{Budget, KeptVolume, Observed};
+use planner::{Budget, Observed};
 
 use self::desired::desired_state;
 use self::member_facts::member_object;
 use self::membership::membership;
-use self::volume_facts::{cluster_uid, is_released};
 use crate::clock::ms;
 use crate::cluster::memory::Memory;
 use crate::cluster::objects::ClusterObjects;
@@ -65,26 +61,6 @@ pub(crate) fn observed(
             member_object(objects, member, responses, memory, template, tls_urls, now_ms)
         })
         .collect();
-    let name = cluster.name_any();
-    let kept = |claims: &Vec<Arc<PersistentVolumeClaim>>| {
-        let kept = claims.iter().filter_map(|claim| {
-            let claim_name = claim.name_any();
-            let member = manifests::member_of_volume_claim(&claim_name)?;
-            let number = manifests::member_number(&name, member)?;
-            // A claim that is being deleted is not kept.
-            let kept =
-                objects.member(member).is_none() && claim.metadata.deletion_timestamp.is_none();
-            kept.then(|| KeptVolume {
-                member: member.to_owned(),
-                number,
-                uid: claim.uid().unwrap_or_default(),
-                released: is_released(claim),
-                cluster_uid: cluster_uid(claim),
-            })
-        });
-        kept.collect()
-    };
-    let kept_volumes = objects.claims.as_ref().map(kept);
     let membership = membership(objects, responses, template, recorded.member_number_next);
     let conditions = cluster.status.iter().flat_map(|status| &status.conditions);
     let available = crd::ConditionType::Available.as_str();
@@ -93,10 +69,12 @@ pub(crate) fn observed(
     let quorum_since_ms = available.map(|condition| ms(&condition.last_transition_time)).next();
     Ok(Observed {
         now_ms,
-        desired: desired_state(cluster, goal.transport)?,
+        desired: desired_state(objects, goal.transport)?,
         recorded,
         members,
-        kept_volumes,
+        kept_volumes: leftovers::kept_volumes(objects),
+        kept_pods: leftovers::kept_pods(objects),
+        origin: leftovers::origin(objects),
         membership,
         quorum_since_ms,
         budget: match &objects.budget {
@@ -120,8 +98,10 @@ pub(crate) fn observed(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use kube::ResourceExt as _;
     use parking_lot::Mutex;
     use serde_json::{Value, json};
 
@@ -165,15 +145,15 @@ mod tests {
         let context = context(client);
         let scope = scope(&context);
         // The first reconcile records the target.
-        for (lists, bootstraps) in [(false, None), (false, None), (true, Some("a-1"))] {
+        for (lists, adopts) in [(false, None), (false, None), (true, Some("deleted"))] {
             listed.store(lists, Ordering::Relaxed);
             let done = reconcile(&scope, fixture.objects.clone()).await;
             done.expect("no error");
             fixture.store(&requests.take());
             *cluster.lock() = json!(fixture.objects.cluster.as_ref());
             let status = fixture.objects.cluster.status.clone().expect("a status");
-            let member = status.operation.and_then(|operation| operation.member);
-            assert_eq!(member.as_deref(), bootstraps);
+            let adopted = status.operation.map(|operation| operation.cluster_uid);
+            assert_eq!(adopted, adopts.map(|uid| Some(uid.to_owned())));
             assert!(status.target.is_some());
         }
     }

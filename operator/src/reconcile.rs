@@ -25,6 +25,7 @@ use crate::ensure::certificates::{ensure_certificates, has_certificates, tls_sta
 use crate::ensure::claims::ensure_claims;
 use crate::ensure::finalizers::ensure_finalizers;
 use crate::ensure::network_policy::ensure_network_policy;
+use crate::ensure::owners::{ensure_owners, lacks_owners};
 use crate::ensure::services::{ensure_services, has_services};
 use crate::ensure::token_key::{check_token_key, report_token_key};
 use crate::error::{Error, within};
@@ -70,7 +71,10 @@ pub(crate) async fn reconcile(
     objects.migration = read_migration(scope, &objects).await;
     let responses = poll_members(scope, &objects).await;
     let mut current = observe_and_plan(scope, objects, responses, DETAILS_MAX_AGE).await?;
-    if current.plan.action.is_some() || current.objects.misses_pod_or_claim() {
+    if current.plan.action.is_some()
+        || current.objects.misses_pod_or_claim()
+        || lacks_owners(&current.objects)
+    {
         let Some((objects, responses)) = read_again(scope, current).await? else {
             return Ok(Action::await_change());
         };
@@ -83,13 +87,17 @@ pub(crate) async fn reconcile(
         auth: login.err(),
         ..WriteErrors::default()
     };
+    match ensure_owners(scope, &current.objects).await {
+        Ok(true) => return Ok(Action::requeue(AFTER_ACTION)),
+        owners => errors.owners = owners.err(),
+    }
     if may_change(cluster) {
         errors.network_policy = ensure_network_policy(scope, &current).await.map(Error::from);
         let services = ensure_services(scope, &current);
         errors.services = within("applying the services", services).await.err();
     }
     if !cluster.spec.paused {
-        errors.claims = ensure_claims(scope, &current.objects).await.err();
+        errors.claims = ensure_claims(scope, &current).await.err();
     }
     check_token_key(scope, &current, may_change(cluster)).await;
     if may_change(cluster) {

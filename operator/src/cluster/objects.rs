@@ -34,7 +34,7 @@ pub(crate) struct ClusterObjects {
     pub members: Vec<Arc<QuorateMember>>,
     /// Pods with the cluster's label
     pub pods: Part<Vec<Arc<Pod>>>,
-    /// volume claims with the cluster's label
+    /// volume claims with the cluster's label; before a bootstrap also others with their names
     pub claims: Part<Vec<Arc<PersistentVolumeClaim>>>,
     /// its PodDisruptionBudget
     pub budget: Part<Option<Arc<PodDisruptionBudget>>>,
@@ -75,6 +75,27 @@ impl ClusterObjects {
             had_pod && self.pods.is_some() && self.pod(&name).is_none()
                 || had_claim && self.claims.is_some() && self.claim(&name).is_none()
         })
+    }
+
+    /// Whether the cluster is being deleted with `--cascade=orphan`. The garbage collector removes
+    /// that finalizer by itself, but only after it has removed the cluster from the owners of the
+    /// members. So one of the two shows, if the members were read after the cluster.
+    pub(crate) fn is_orphaning(&self) -> bool {
+        let mut members = self.members.iter();
+        self.cluster.metadata.deletion_timestamp.is_some()
+            && (self.cluster.finalizers().iter().any(|finalizer| finalizer == "orphan")
+                || members.any(|member| controller(member.as_ref()).is_none()))
+    }
+
+    /// Whether the member's claim is neither the one that it last ran on, nor bound to the same
+    /// volume.
+    pub(crate) fn has_recreated_claim(&self, member: &QuorateMember) -> bool {
+        let (Some(status), Some(claim)) = (&member.status, self.claim(&member.name_any())) else {
+            return false;
+        };
+        let volume = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_ref());
+        let is_same_volume = volume.is_some() && volume == status.volume_name.as_ref();
+        status.volume_uid.is_some() && status.volume_uid != claim.metadata.uid && !is_same_volume
     }
 
     pub(crate) fn member(&self, name: &str) -> Option<&Arc<QuorateMember>> {

@@ -8,12 +8,13 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::Patch;
 use kube::{Api, Client, ResourceExt as _};
 use manifests::{
-    CLUSTER_LABEL, CLUSTER_UID_ANNOTATION, INSTANCE_LABEL, SIZE_ANNOTATION,
-    SPEC_ANNOTATIONS_ANNOTATION, SPEC_LABELS_ANNOTATION,
+    CLUSTER_LABEL, CLUSTER_UID_ANNOTATION, INSTANCE_LABEL, NAMESPACE_ANNOTATION,
+    RESTORED_FROM_ANNOTATION, SIZE_ANNOTATION, SPEC_ANNOTATIONS_ANNOTATION, SPEC_LABELS_ANNOTATION,
 };
 use serde_json::{Map, Value, json};
 
 use crate::cluster::objects::ClusterObjects;
+use crate::cluster::reconciliation::Reconciliation;
 use crate::cluster::volume_size;
 use crate::context::Scope;
 use crate::error::{Error, api_error, within};
@@ -22,10 +23,19 @@ use crate::kubernetes::requests::merging;
 /// Updates the claims of the cluster, within the time limit of a step.
 pub(crate) async fn ensure_claims(
     scope: &Scope<'_>,
-    objects: &ClusterObjects,
+    current: &Reconciliation,
 ) -> Result<(), Error> {
+    let observed = &current.observed;
+    let recorded = observed.recorded.cluster_id;
+    let is_one_store = observed.members.iter().all(|member| match &member.probe {
+        planner::Probe::Answered(answer) => Some(answer.cluster_id) == recorded,
+        _ => true,
+    });
+    // Otherwise a role in a member's status may be that in another store, whose claims would become
+    // this cluster's, and be deleted with it.
+    let knows_roles = is_one_store && observed.membership.is_some();
     let work = async {
-        let updated = update(&scope.context.client, objects).await;
+        let updated = update(&scope.context.client, &current.objects, knows_roles).await;
         updated.map_err(api_error("update the volume claims"))
     };
     within("updating the volume claims", work).await
@@ -36,11 +46,15 @@ pub(crate) async fn ensure_claims(
 /// # Errors
 /// The first error of the API server. A claim that was deleted or has changed is left to the next
 /// reconcile.
-async fn update(client: &Client, objects: &ClusterObjects) -> Result<(), kube::Error> {
+async fn update(
+    client: &Client,
+    objects: &ClusterObjects,
+    knows_roles: bool,
+) -> Result<(), kube::Error> {
     let namespace = objects.cluster.namespace().unwrap_or_default();
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &namespace);
     for claim in objects.claims.iter().flatten() {
-        let Some(patch) = change(objects, claim) else {
+        let Some(patch) = change(objects, claim, knows_roles) else {
             continue;
         };
         match api.patch(&claim.name_any(), &merging(), &Patch::Merge(&patch)).await {
@@ -53,10 +67,21 @@ async fn update(client: &Client, objects: &ClusterObjects) -> Result<(), kube::E
 }
 
 /// The merge patch for a claim; `None` if it is up to date.
-fn change(objects: &ClusterObjects, claim: &PersistentVolumeClaim) -> Option<Value> {
+fn change(
+    objects: &ClusterObjects,
+    claim: &PersistentVolumeClaim,
+    knows_roles: bool,
+) -> Option<Value> {
     let mut metadata = Map::new();
     let cluster = objects.cluster.name_any();
     let name = claim.name_any();
+    let is_labelled = claim.labels().get(CLUSTER_LABEL) == Some(&cluster);
+    let member = manifests::member_of_volume_claim(&name);
+    let member = member.filter(|member| objects.member(member).is_some());
+    // It may belong to another program.
+    if !is_labelled && member.is_none() {
+        return None;
+    }
     let (mut labels, mut annotations) = changes_of_spec(objects, claim);
     // Another value was written by another client.
     if claim.labels().get(INSTANCE_LABEL) == Some(&cluster) {
@@ -64,9 +89,8 @@ fn change(objects: &ClusterObjects, claim: &PersistentVolumeClaim) -> Option<Val
     }
     // Without these labels the claim is not listed, and its member would count as one that has lost
     // its volume.
-    if let Some(member) = manifests::member_of_volume_claim(&name)
-        && claim.labels().get(CLUSTER_LABEL) != Some(&cluster)
-        && objects.member(member).is_some()
+    if let Some(member) = member
+        && !is_labelled
     {
         let own = manifests::volume_claim_labels(&cluster, member);
         labels.extend(own.into_iter().map(|(key, value)| (key, json!(value))));
@@ -74,10 +98,17 @@ fn change(objects: &ClusterObjects, claim: &PersistentVolumeClaim) -> Option<Val
     if !labels.is_empty() {
         metadata.insert("labels".to_owned(), Value::Object(labels));
     }
-    let uid = objects.cluster.uid();
-    if claim.annotations().get(CLUSTER_UID_ANNOTATION) != uid.as_ref() && has_joined(objects, claim)
-    {
-        annotations.insert(CLUSTER_UID_ANNOTATION.to_owned(), json!(uid));
+    if knows_roles && has_joined(objects, claim) {
+        let origin = [
+            (CLUSTER_UID_ANNOTATION, objects.cluster.uid()),
+            (NAMESPACE_ANNOTATION, objects.cluster.namespace()),
+            (RESTORED_FROM_ANNOTATION, manifests::restored_from(&objects.cluster)),
+        ];
+        for (key, value) in origin {
+            if value.is_some() && claim.annotations().get(key) != value.as_ref() {
+                annotations.insert(key.to_owned(), json!(value));
+            }
+        }
     }
     if !annotations.is_empty() {
         metadata.insert("annotations".to_owned(), Value::Object(annotations));
@@ -137,6 +168,7 @@ fn has_joined(objects: &ClusterObjects, claim: &PersistentVolumeClaim) -> bool {
     let begun = |status: &QuorateClusterStatus| status.cluster_id.is_some();
     objects.cluster.status.as_ref().is_some_and(begun)
         && matches!(role, Some(Role::Leader | Role::Voter | Role::Learner))
+        && !member.is_some_and(|member| objects.has_recreated_claim(member))
 }
 
 #[cfg(test)]
@@ -174,13 +206,13 @@ mod tests {
 
     #[test]
     fn a_claim_loses_the_label_by_which_tools_delete_it() {
-        let patch = change(&objects(), &claim(Some("a"))).expect("it has the label");
+        let patch = change(&objects(), &claim(Some("a")), true).expect("it has the label");
         assert_eq!(
             patch,
             json!({"metadata": {"uid": "u1", "labels": {"app.kubernetes.io/instance": null}}})
         );
-        assert_eq!(change(&objects(), &claim(None)), None);
-        assert_eq!(change(&objects(), &claim(Some("another"))), None);
+        assert_eq!(change(&objects(), &claim(None), true), None);
+        assert_eq!(change(&objects(), &claim(Some("another")), true), None);
     }
 
     #[test]
@@ -188,11 +220,11 @@ mod tests {
         let mut objects = objects();
         let mut claim = claim(None);
         claim.metadata.labels = Some([("somebody".to_owned(), "else".to_owned())].into());
-        assert_eq!(change(&objects, &claim), None, "no member has it");
+        assert_eq!(change(&objects, &claim, true), None, "no member has it");
         let spec = json!({"clusterName": "a", "number": 0, "template": {"version": "0.1.0"}});
         let spec = serde_json::from_value(spec).expect("a spec");
         objects.members = vec![Arc::new(QuorateMember::new("a-0", spec))];
-        let patch = change(&objects, &claim).expect("it has lost its labels");
+        let patch = change(&objects, &claim, true).expect("it has lost its labels");
         let labels = &patch["metadata"]["labels"];
         assert_eq!(labels[CLUSTER_LABEL], "a");
         assert_eq!(labels["somebody"], Value::Null, "left as it is");
@@ -213,10 +245,11 @@ mod tests {
         for (role, patched) in [(Role::None, false), (Role::Voter, true)] {
             member.status = Some(QuorateMemberStatus { role, ..QuorateMemberStatus::default() });
             objects.members = vec![Arc::new(member.clone())];
-            let patch = change(&objects, &claim(None));
+            let patch = change(&objects, &claim(None), true);
             let uid = patch.map(|patch| patch["metadata"]["annotations"].clone());
             let new = json!({"quorate.dev/cluster-uid": "new"});
             assert_eq!(uid, patched.then_some(new), "{role:?}");
         }
+        assert_eq!(change(&objects, &claim(None), false), None, "another store may answer");
     }
 }

@@ -7,11 +7,12 @@ use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
 use kube::runtime::reflector::ObjectRef;
 
+use super::owners::may_own;
 use crate::cluster::objects::ClusterObjects;
 use crate::cluster::reconciliation::Reconciliation;
 use crate::context::Scope;
 use crate::error::{Error, api_error, check_owner};
-use crate::kubernetes::ownership::{Ownership, ownership};
+use crate::kubernetes::ownership::{Ownership, is_ownerless, ownership};
 use crate::kubernetes::requests::apply;
 
 /// Applies the Services when their manifests or the objects have changed.
@@ -39,7 +40,7 @@ pub(crate) async fn ensure_services(
             are.push(is);
             continue;
         }
-        are.push(apply_service(scope, service).await?.resource_version());
+        are.push(apply_service(scope, &current.objects, service).await?.resource_version());
     }
     if !without_quorum {
         scope.with_cache(|cache| cache.services = Some((should, are)));
@@ -48,7 +49,11 @@ pub(crate) async fn ensure_services(
 }
 
 /// A Service of another owner is not changed.
-async fn apply_service(scope: &Scope<'_>, service: &Service) -> Result<Service, Error> {
+async fn apply_service(
+    scope: &Scope<'_>,
+    objects: &ClusterObjects,
+    service: &Service,
+) -> Result<Service, Error> {
     let api = scope.api::<Service>();
     // A Service without the cluster's label is in no cache.
     let there = match cached_service(scope, service) {
@@ -63,6 +68,9 @@ async fn apply_service(scope: &Scope<'_>, service: &Service) -> Result<Service, 
     if let Some(there) = there {
         check_owner(there.as_ref(), &service)?;
         service.metadata.uid = there.uid();
+        if is_ownerless(there.as_ref()) && !may_own(scope, &objects.cluster).await? {
+            service.metadata.owner_references = None;
+        }
     }
     apply(&api, &service).await.map_err(api_error("apply a Service"))
 }

@@ -1,7 +1,7 @@
 //! The requests of each kind of action.
 
 use api::etcdserverpb as pb;
-use crd::{CLUSTER_FINALIZER, QuorateCluster};
+use crd::{CLUSTER_FINALIZER, QuorateMember};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 use planner::{Action, AlarmKind, PodPhase, Role};
@@ -129,15 +129,27 @@ pub(crate) async fn dispatch(
         Action::ScaleStatefulSet { name, from, to } => {
             migration::scale_down(act, name, *from, *to).await
         }
-        Action::ReleaseCluster => set_finalizer::<QuorateCluster>(
-            &act.api(),
-            objects.cluster.as_ref(),
-            CLUSTER_FINALIZER,
-            false,
-        )
-        .await
-        .map_or_else(|error| act.api_result(error), |()| Ok(Done::Yes)),
+        Action::ReleaseCluster => release_cluster(act).await,
     }
+}
+
+/// Members are left only by a deletion that orphans them. The garbage collector misses one that was
+/// created at that moment, and would delete it with the cluster.
+async fn release_cluster(act: &Act<'_>) -> Result<Done, Error> {
+    let cluster = act.objects.cluster.as_ref();
+    for member in &act.objects.members {
+        let mut owners = member.owner_references().to_vec();
+        owners.retain(|owner| Some(&owner.uid) != cluster.metadata.uid.as_ref());
+        if owners.len() == member.owner_references().len() {
+            continue;
+        }
+        let patch = json!({"metadata": {"uid": member.uid(), "ownerReferences": owners}});
+        if let Done::Stale(why) = act.patch::<QuorateMember>(&member.name_any(), &patch).await? {
+            return Ok(Done::Stale(why));
+        }
+    }
+    let released = set_finalizer(&act.api(), cluster, CLUSTER_FINALIZER, false).await;
+    released.map_or_else(|error| act.api_result(error), |()| Ok(Done::Yes))
 }
 
 /// Creates or changes the disruption budget, or deletes it for `None`.

@@ -77,6 +77,11 @@ where
     }
 }
 
+/// Whether the object has no controlling owner, and is not being deleted.
+pub(crate) fn is_ownerless<K: Resource>(object: &K) -> bool {
+    controller(object).is_none() && object.meta().deletion_timestamp.is_none()
+}
+
 /// The controlling owner.
 pub(crate) fn controller<K: Resource>(object: &K) -> Option<&OwnerReference> {
     let mut owners = object.meta().owner_references.iter().flatten();

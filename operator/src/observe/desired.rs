@@ -4,12 +4,14 @@ use crd::{QuorateCluster, RECOVER_FROM_ANNOTATION, Transport};
 use kube::ResourceExt as _;
 use planner::{ClusterId, DesiredState, RecoverOrder};
 
+use crate::cluster::objects::ClusterObjects;
 use crate::cluster::{records, volume_size};
 
 pub(super) fn desired_state(
-    cluster: &QuorateCluster,
+    objects: &ClusterObjects,
     transport: Transport,
 ) -> Result<DesiredState, records::Error> {
+    let cluster = objects.cluster.as_ref();
     let spec = &cluster.spec;
     let order = cluster.annotations().get(RECOVER_FROM_ANNOTATION);
     Ok(DesiredState {
@@ -21,6 +23,7 @@ pub(super) fn desired_state(
         revision: manifests::revision(&manifests::template(cluster, transport)),
         paused: spec.paused,
         deletion_requested: cluster.metadata.deletion_timestamp.is_some(),
+        orphans: objects.is_orphaning(),
         deletion_protection: spec.deletion_protection,
         retention: match spec.storage.retention {
             crd::Retention::Retain => planner::Retention::Retain,
@@ -28,6 +31,7 @@ pub(super) fn desired_state(
         },
         storage: volume_size::desired(&spec.storage),
         adopt: spec.bootstrap.adopt,
+        restores: spec.bootstrap.restore_from.is_some(),
         recover: order.and_then(|order| recover_order(order)),
         recover_malformed: order.filter(|order| recover_order(order).is_none()).cloned(),
     })

@@ -1,6 +1,6 @@
 //! The planner's facts about one member: its object, its Pod, its volume and its response.
 
-use crd::QuorateMember;
+use crd::{OperationKind, QuorateMember};
 use health::Cause;
 use kube::ResourceExt as _;
 use manifests::HostTemplate;
@@ -9,7 +9,7 @@ use planner::{
 };
 
 use super::pod_facts::{pod_facts, running_version};
-use super::volume_facts::volume_facts;
+use super::volume_facts::{Claim, volume_facts};
 use crate::cluster::memory::{Memory, Times};
 use crate::cluster::objects::ClusterObjects;
 use crate::cluster::responses::{MemberResponses, cluster_id, member_id, peer_url};
@@ -58,11 +58,21 @@ pub(super) fn member_object(
         (None, _) => planner::Volume::Unknown,
         (Some(_), None) => planner::Volume::Absent,
         (Some(_), Some(claim)) => {
-            let known = status.and_then(|status| status.volume_uid.as_deref());
+            let operation = objects.cluster.status.iter().find_map(|all| all.operation.as_ref());
+            let may_start = operation.is_some_and(|now| {
+                matches!(now.kind, OperationKind::Adopt | OperationKind::RecoverQuorum)
+            });
+            let identity = if !objects.has_recreated_claim(member) {
+                Claim::Known
+            } else if may_start || objects.pod(&name).is_some() {
+                Claim::OnTrial
+            } else {
+                Claim::Recreated
+            };
             planner::Volume::Present(VolumeFacts {
                 size: volume_size::size(claim, objects.pod(&name).map(AsRef::as_ref), storage),
                 other_class: volume_size::has_other_class(claim, storage),
-                ..volume_facts(claim, known, &objects.nodes)
+                ..volume_facts(claim, identity, &objects.nodes)
             })
         }
     };
@@ -85,7 +95,8 @@ pub(super) fn member_object(
             crd::Role::None | crd::Role::Unknown => None,
         }),
         last_version: status.and_then(|status| status.version.as_deref()).and_then(Version::parse),
-        data_intact: status.is_some_and(|status| status.data_intact),
+        data_intact: status.is_some_and(|status| status.data_intact)
+            && !objects.has_recreated_claim(member),
         probe: probe(
             responses.by_member.get(&name),
             memory.times.get(&name).copied().unwrap_or_default(),

@@ -56,7 +56,10 @@ pub(super) fn membership(
                 peer_urls: member.peer_urls.clone(),
                 role: if member.is_learner { Role::Learner } else { Role::Voter },
                 number: match &member.peer_urls[..] {
-                    [url] => numbers.get(url).copied(),
+                    [url] => numbers
+                        .get(url)
+                        .copied()
+                        .or_else(|| number_by_name(objects, template, member)),
                     _ => None,
                 },
             })
@@ -79,6 +82,20 @@ pub(super) fn membership(
         compacted_revision: responses.compacted,
         quota,
     })
+}
+
+/// The number of a member that has started under a name and a peer URL of this cluster, for when
+/// the record of the assigned numbers was lost.
+fn number_by_name(
+    objects: &ClusterObjects,
+    template: &HostTemplate,
+    member: &pb::Member,
+) -> Option<u64> {
+    let number = manifests::member_number(&objects.cluster.name_any(), &member.name)?;
+    let host = host(template, &objects.cluster, &member.name);
+    let has_url = [false, true].iter().any(|tls| member.peer_urls == [host.peer_url(*tls)]);
+    // In a migration, members of etcd may have such names.
+    (has_url && !objects.cluster.is_mixed()).then_some(number)
 }
 
 /// Peer URLs of this cluster's members, including deleted ones, and their numbers.

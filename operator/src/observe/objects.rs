@@ -87,7 +87,7 @@ async fn fresh_objects(
 ) -> Result<Option<ClusterObjects>, kube::Error> {
     let namespace = key.namespace.as_deref().unwrap_or_default();
     let clusters: Api<QuorateCluster> = Api::namespaced(client.clone(), namespace);
-    let members: Api<QuorateMember> = Api::namespaced(client.clone(), namespace);
+    let members_api: Api<QuorateMember> = Api::namespaced(client.clone(), namespace);
     let pods_api: Api<Pod> = Api::namespaced(client.clone(), namespace);
     let claims_api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
     let budgets: Api<PodDisruptionBudget> = Api::namespaced(client.clone(), namespace);
@@ -97,7 +97,7 @@ async fn fresh_objects(
     let budget = budget_name(&key.name);
     let (cluster, members, pods, claims, budget) = futures::join!(
         clusters.get_opt(&key.name),
-        members.list(&of_cluster),
+        members_api.list(&of_cluster),
         pods_api.list(&ours),
         claims_api.list(&ours),
         budgets.get_opt(&budget),
@@ -105,6 +105,9 @@ async fn fresh_objects(
     let Some(cluster) = cluster? else {
         return Ok(None);
     };
+    // The requests above may have been answered in any order, and `is_orphaning` depends on it.
+    let is_deleted = cluster.metadata.deletion_timestamp.is_some();
+    let members = if is_deleted { members_api.list(&of_cluster).await } else { members };
     let unreadable = |what: &str, error: &kube::Error| {
         tracing::warn!(cluster = %key, what, error = answer(error), "cannot read objects of the cluster");
     };
@@ -184,14 +187,21 @@ async fn unlabelled(
     Ok(found.into_iter().flatten().map(Arc::new).collect())
 }
 
-/// Claims of members that a list by label does not contain. A claim has no owner reference: the UID in
-/// the member's status, or the claim's annotation, identifies the data on it.
+/// Claims of members that a list by label does not contain. A claim has no owner reference: it is
+/// the member's if the member has had a claim of this name, or by its annotation.
 async fn unlabelled_claims(
     api: &Api<PersistentVolumeClaim>,
     cluster: &QuorateCluster,
     members: &[Arc<QuorateMember>],
     labelled: &[Arc<PersistentVolumeClaim>],
 ) -> Result<Vec<Arc<PersistentVolumeClaim>>, kube::Error> {
+    let status = cluster.status.as_ref();
+    let begins = status.is_some_and(|status| {
+        status.target.is_some() && status.cluster_id.is_none() && status.operation.is_none()
+    });
+    if begins && members.is_empty() && cluster.spec.migration.is_none() {
+        return claims_by_name(api, cluster, labelled).await;
+    }
     let found = members.iter().filter_map(|member| {
         let name = manifests::volume_claim_name(&member.name_any());
         let known = labelled.iter().any(|claim| claim.name_any() == name);
@@ -204,6 +214,25 @@ async fn unlabelled_claims(
     Ok(found.into_iter().flatten().map(Arc::new).collect())
 }
 
+/// The metadata of further claims with the names of the cluster's, as a user creates them from
+/// volume snapshots. This lists the whole namespace, so it only precedes a bootstrap.
+async fn claims_by_name(
+    api: &Api<PersistentVolumeClaim>,
+    cluster: &QuorateCluster,
+    labelled: &[Arc<PersistentVolumeClaim>],
+) -> Result<Vec<Arc<PersistentVolumeClaim>>, kube::Error> {
+    let cluster = cluster.name_any();
+    let mut found = api.list_metadata(&ListParams::default()).await?.items;
+    found.retain(|claim| {
+        let name = claim.name_any();
+        let member = manifests::member_of_volume_claim(&name);
+        member.is_some_and(|member| manifests::member_number(&cluster, member).is_some())
+            && !labelled.iter().any(|known| known.name_any() == name)
+    });
+    let claim = |metadata| Arc::new(PersistentVolumeClaim { metadata, ..Default::default() });
+    Ok(found.into_iter().map(|found| claim(found.metadata)).collect())
+}
+
 fn has_data_of(
     claim: &PersistentVolumeClaim,
     cluster: &QuorateCluster,
@@ -211,8 +240,7 @@ fn has_data_of(
 ) -> bool {
     let known = member.status.as_ref().and_then(|status| status.volume_uid.as_ref());
     let made_for = claim.annotations().get(manifests::CLUSTER_UID_ANNOTATION);
-    let is = |left: Option<&String>, other: Option<&String>| left.is_some() && left == other;
-    is(known, claim.metadata.uid.as_ref()) || is(made_for, cluster.metadata.uid.as_ref())
+    known.is_some() || made_for.is_some() && made_for == cluster.metadata.uid.as_ref()
 }
 
 #[cfg(test)]
@@ -222,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claim_without_labels_is_the_members_by_its_uid_or_by_the_clusters() {
+    fn a_claim_without_labels_is_the_members_if_it_had_one_or_by_the_clusters_uid() {
         let spec = json!({"replicas": 1, "version": "0.1.0", "storage": {"size": "1Gi"}});
         let spec = serde_json::from_value(spec).expect("a spec");
         let mut cluster = QuorateCluster::new("a", spec);
@@ -245,6 +273,6 @@ mod tests {
             ..crd::QuorateMemberStatus::default()
         });
         assert!(is_its(&member, "claim", None));
-        assert!(!is_its(&member, "another", None));
+        assert!(is_its(&member, "another", None));
     }
 }

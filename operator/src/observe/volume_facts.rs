@@ -8,11 +8,19 @@ use planner::{VolumeFacts, VolumePhase};
 
 use crate::cluster::objects::Nodes;
 
-/// `known` is the UID of the claim with the member's data. A claim of the same name and another UID
-/// is empty.
+/// Whether a claim is the one that its member last ran on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Claim {
+    Known,
+    /// It was created again, and no Pod may start on it.
+    Recreated,
+    /// It was created again, and has a Pod, or an adoption or a recovery may start one.
+    OnTrial,
+}
+
 pub(super) fn volume_facts(
     claim: &PersistentVolumeClaim,
-    known: Option<&str>,
+    identity: Claim,
     nodes: &BTreeMap<String, Nodes>,
 ) -> VolumeFacts {
     let uid = claim.uid().unwrap_or_default();
@@ -21,9 +29,10 @@ pub(super) fn volume_facts(
         Some(Nodes::NoneNow(place)) => Some(place.clone()),
         _ => None,
     };
+    let exists = claim.metadata.deletion_timestamp.is_none() && phase != Some("Lost");
     let phase = if claim.metadata.deletion_timestamp.is_some() {
         VolumePhase::Terminating
-    } else if known.is_some_and(|known| known != uid) || phase == Some("Lost") {
+    } else if identity == Claim::Recreated || phase == Some("Lost") {
         VolumePhase::Lost
     } else if phase == Some("Bound") && nodes.get(&uid) == Some(&Nodes::None) {
         VolumePhase::Stranded
@@ -42,6 +51,7 @@ pub(super) fn volume_facts(
         size: None,
         other_class: false,
         released: is_released(claim),
+        recreated: identity != Claim::Known && exists,
         cluster_uid: cluster_uid(claim),
     }
 }
@@ -73,7 +83,7 @@ mod tests {
         };
         let facts = |phase: &str, nodes: Option<Nodes>| {
             let nodes = nodes.map(|nodes| ("u1".to_owned(), nodes));
-            let facts = volume_facts(&claim(phase), Some("u1"), &nodes.into_iter().collect());
+            let facts = volume_facts(&claim(phase), Claim::Known, &nodes.into_iter().collect());
             (facts.phase, facts.nodes_unread)
         };
         assert_eq!(facts("Bound", None), (VolumePhase::Bound, false));

@@ -69,9 +69,21 @@ pub(crate) fn member_status(
     if objects.pods.is_some() {
         new.pod_uid = objects.pod(&name).and_then(|pod| pod.uid());
     }
-    if joined.is_some() && new.volume_uid.is_none() {
-        // From now on the member's data is on this claim.
-        new.volume_uid = objects.claim(&name).and_then(|claim| claim.uid());
+    if let Some(claim) = objects.claim(&name) {
+        let has_data = if objects.has_recreated_claim(member) {
+            // A member that has run does not start on an empty volume.
+            let recorded = observed.recorded.cluster_id;
+            object.is_some_and(|object| {
+                matches!(object.pod, planner::Pod::Present(_))
+                    && matches!(&object.probe, Probe::Answered(answer) if Some(answer.cluster_id) == recorded)
+            })
+        } else {
+            joined.is_some() || old.volume_uid.is_some()
+        };
+        if has_data {
+            new.volume_uid = claim.uid();
+            new.volume_name = claim.spec.as_ref().and_then(|spec| spec.volume_name.clone());
+        }
     }
     let kept = |old: &Option<crd::Time>, now: Option<u64>| match (old, now) {
         (Some(old), Some(now)) if ms(old) / 1000 == now / 1000 => Some(old.clone()),

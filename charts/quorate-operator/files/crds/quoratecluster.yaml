@@ -242,7 +242,7 @@ spec:
                 properties:
                   adopt:
                     default: false
-                    description: If true, the cluster starts on the kept volumes of a deleted cluster of the same name, with its data and its members. Otherwise these volumes are not used. It cannot be set later, but may be removed after the adoption.
+                    description: A new cluster continues with the kept volumes of a deleted cluster of the same name. If there are those of several clusters, it takes the last ones if this is true, and otherwise waits. It cannot be set later, but may be removed.
                     type: boolean
                   restoreFrom:
                     description: The backup with whose data the cluster starts. It cannot be added or changed later, but may be removed after the restore.
@@ -8361,9 +8361,6 @@ spec:
         - message: restoreFrom cannot be removed before the restore has finished, because the cluster would start empty; delete the cluster instead
           reason: FieldValueForbidden
           rule: has(self.spec.bootstrap.restoreFrom) || !has(oldSelf.spec.bootstrap.restoreFrom) || has(oldSelf.status) && has(oldSelf.status.clusterID)
-        - message: bootstrap.adopt cannot be removed before the adoption has finished, because the cluster would start empty; delete the cluster instead
-          reason: FieldValueForbidden
-          rule: self.spec.bootstrap.adopt || !oldSelf.spec.bootstrap.adopt || has(oldSelf.status) && has(oldSelf.status.clusterID)
         - message: migration cannot be removed or reversed before it is complete; to end it earlier, set migration.rollback, and delete a cluster that has migration.from
           reason: FieldValueForbidden
           rule: '!has(oldSelf.spec.migration) || has(self.spec.migration) && has(self.spec.migration.from) == has(oldSelf.spec.migration.from) || (has(oldSelf.status) && has(oldSelf.status.migration) && has(oldSelf.status.migration.record) ? (oldSelf.status.migration.record.stage == (oldSelf.status.migration.record.toEtcd ? ''RolledBack'' : ''Replaced'')) : (has(oldSelf.spec.migration.to) || has(oldSelf.status) && has(oldSelf.status.clusterID)))'

@@ -3455,8 +3455,12 @@ spec:
                 description: Version that the member runs.
                 maxLength: 64
                 type: string
+              volumeName:
+                description: Name of the PersistentVolume of that claim. A new claim that is bound to it has the member's data.
+                maxLength: 253
+                type: string
               volumeUID:
-                description: UID of the member's volume claim. A claim of the same name with another UID does not have the member's data.
+                description: UID of the volume claim that the member last ran on. Remove it to accept a claim that was created again.
                 maxLength: 64
                 type: string
               waiting:

@@ -59,9 +59,6 @@ const MIGRATION_IS_OVER: &str = "has(oldSelf.status) && has(oldSelf.status.migra
     validation = Rule::new("has(self.spec.bootstrap.restoreFrom) || !has(oldSelf.spec.bootstrap.restoreFrom) || has(oldSelf.status) && has(oldSelf.status.clusterID)")
         .message("restoreFrom cannot be removed before the restore has finished, because the cluster would start empty; delete the cluster instead")
         .reason(Reason::FieldValueForbidden),
-    validation = Rule::new("self.spec.bootstrap.adopt || !oldSelf.spec.bootstrap.adopt || has(oldSelf.status) && has(oldSelf.status.clusterID)")
-        .message("bootstrap.adopt cannot be removed before the adoption has finished, because the cluster would start empty; delete the cluster instead")
-        .reason(Reason::FieldValueForbidden),
     validation = Rule::new(format!("!has(oldSelf.spec.migration) || has(self.spec.migration) && has(self.spec.migration.from) == has(oldSelf.spec.migration.from) || ({MIGRATION_IS_OVER})"))
         .message("migration cannot be removed or reversed before it is complete; to end it earlier, set migration.rollback, and delete a cluster that has migration.from")
         .reason(Reason::FieldValueForbidden),
@@ -326,7 +323,7 @@ pub enum Expansion {
     Replace,
 }
 
-/// Whether volumes that are no longer used are kept: Retain keeps the claims, for example for bootstrap.adopt; Delete deletes them and their data.
+/// Whether volumes that are no longer used are kept: Retain keeps the claims, and a new cluster of the same name continues with them; Delete deletes them and their data.
 #[derive(JsonSchema, Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Retention {
     /// Keep the claims.
@@ -548,7 +545,7 @@ pub enum WithoutTolerance {
 #[derive(JsonSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Bootstrap {
-    /// If true, the cluster starts on the kept volumes of a deleted cluster of the same name, with its data and its members. Otherwise these volumes are not used. It cannot be set later, but may be removed after the adoption.
+    /// A new cluster continues with the kept volumes of a deleted cluster of the same name. If there are those of several clusters, it takes the last ones if this is true, and otherwise waits. It cannot be set later, but may be removed.
     #[serde(default)]
     pub adopt: bool,
 

@@ -178,6 +178,8 @@ names! {
         PodRejected,
         /// A member has raised the NOSPACE or CORRUPT alarm.
         AlarmRaised,
+        /// Pods, volume claims or members of the cluster's name could hold data, and a user has to decide about it.
+        ExistingData,
         /// Volumes of clusters of the same name that were deleted earlier are not adopted.
         VolumesLeftAlone,
         /// Voters run on the same node and fail together with it.

@@ -139,10 +139,15 @@ pub struct QuorateMemberStatus {
     #[schemars(length(max = 64))]
     pub pod_uid: Option<String>,
 
-    /// UID of the member's volume claim. A claim of the same name with another UID does not have the member's data.
+    /// UID of the volume claim that the member last ran on. Remove it to accept a claim that was created again.
     #[serde(rename = "volumeUID", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub volume_uid: Option<String>,
+
+    /// Name of the PersistentVolume of that claim. A new claim that is bound to it has the member's data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub volume_name: Option<String>,
 
     /// Whether the data on the member's volume is known to be intact. False after repeated crashes, or if the data differs from that of the other members.
     #[serde(default)]

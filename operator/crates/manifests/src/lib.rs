@@ -52,6 +52,7 @@ pub use host::{Error, Host, HostTemplate};
 pub use member::member_object;
 pub use names::*;
 pub use network_policy::network_policy;
+pub use owner::{owned_by_cluster, owned_by_member};
 pub use pod::{Begin, READINESS_PATH, Settings, identifies_by_certificate, pod, shared_arguments};
 pub use revision::{revision, template};
 pub use secrets::{
@@ -59,4 +60,4 @@ pub use secrets::{
 };
 pub use security::PodUser;
 pub use services::{client_service, peer_service};
-pub use volume::{volume_claim, volume_claim_annotations};
+pub use volume::{restored_from, volume_claim, volume_claim_annotations};

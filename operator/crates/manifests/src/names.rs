@@ -50,6 +50,10 @@ pub const TRANSPORT_ANNOTATION: &str = "quorate.dev/transport";
 pub const MEMBERSHIP_ANNOTATION: &str = "quorate.dev/membership";
 /// Annotation on a volume claim, and on a Secret of cert-manager: UID of the cluster that it belongs to.
 pub const CLUSTER_UID_ANNOTATION: &str = "quorate.dev/cluster-uid";
+/// Annotation on a volume claim: the namespace in which its data was written.
+pub const NAMESPACE_ANNOTATION: &str = "quorate.dev/namespace";
+/// Annotation on a volume claim: the backup from which its cluster has started.
+pub const RESTORED_FROM_ANNOTATION: &str = "quorate.dev/restored-from";
 
 /// Annotations on a volume claim: the size in bytes and the class that the operator has requested.
 /// The claim itself may have others, from a user or an admission webhook.

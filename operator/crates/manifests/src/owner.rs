@@ -9,11 +9,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::Resource;
 
 /// The cluster as the owner. Empty if the cluster has no UID yet.
-pub(crate) fn owned_by_cluster(cluster: &QuorateCluster) -> Vec<OwnerReference> {
+pub fn owned_by_cluster(cluster: &QuorateCluster) -> Vec<OwnerReference> {
     cluster.controller_owner_ref(&()).into_iter().collect()
 }
 
 /// The member as the owner. Empty if the member's object has no UID yet.
-pub(crate) fn owned_by_member(member: &QuorateMember) -> Vec<OwnerReference> {
+pub fn owned_by_member(member: &QuorateMember) -> Vec<OwnerReference> {
     member.controller_owner_ref(&()).into_iter().collect()
 }

@@ -11,8 +11,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 
 use crate::names::{
-    CLASS_ANNOTATION, CLUSTER_UID_ANNOTATION, SIZE_ANNOTATION, SPEC_ANNOTATIONS_ANNOTATION,
-    SPEC_LABELS_ANNOTATION, volume_claim_labels, volume_claim_name,
+    CLASS_ANNOTATION, CLUSTER_UID_ANNOTATION, NAMESPACE_ANNOTATION, SIZE_ANNOTATION,
+    SPEC_ANNOTATIONS_ANNOTATION, SPEC_LABELS_ANNOTATION, volume_claim_labels, volume_claim_name,
 };
 
 /// The volume claim of a member. It has no owner, so that no accidental deletion of another object
@@ -22,6 +22,7 @@ pub fn volume_claim(cluster: &QuorateCluster, member: &QuorateMember) -> Persist
     let storage = &cluster.spec.storage;
     let mut annotations = volume_claim_annotations(storage);
     annotations.insert(CLUSTER_UID_ANNOTATION.to_owned(), cluster.uid().unwrap_or_default());
+    annotations.insert(NAMESPACE_ANNOTATION.to_owned(), cluster.namespace().unwrap_or_default());
     if let Ok(bytes) = storage.size.as_bytes() {
         annotations.insert(SIZE_ANNOTATION.to_owned(), bytes.to_string());
     }
@@ -50,6 +51,21 @@ pub fn volume_claim(cluster: &QuorateCluster, member: &QuorateMember) -> Persist
         }),
         ..PersistentVolumeClaim::default()
     }
+}
+
+/// The value of [`RESTORED_FROM_ANNOTATION`](crate::RESTORED_FROM_ANNOTATION) for
+/// `spec.bootstrap.restoreFrom`. Claims outlive operators, so the text must not change.
+pub fn restored_from(cluster: &QuorateCluster) -> Option<String> {
+    let from = cluster.spec.bootstrap.restore_from.as_ref()?;
+    let parts = [
+        from.backup_name.clone(),
+        from.key.clone(),
+        from.sha256.clone(),
+        from.revision.map(|revision| revision.to_string()),
+        from.time.clone(),
+        from.latest.then(|| "latest".to_owned()),
+    ];
+    Some(parts.into_iter().flatten().collect::<Vec<_>>().join(" "))
 }
 
 /// The annotations of `spec.storage`, and the lists of the keys that come from there.

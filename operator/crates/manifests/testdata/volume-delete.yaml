@@ -4,6 +4,7 @@ metadata:
   annotations:
     quorate.dev/class: fast
     quorate.dev/cluster-uid: 11111111-1111-1111-1111-111111111111
+    quorate.dev/namespace: shop
     quorate.dev/size: '21474836480'
   labels:
     app.kubernetes.io/component: member

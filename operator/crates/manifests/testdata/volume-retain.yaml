@@ -3,6 +3,7 @@ kind: PersistentVolumeClaim
 metadata:
   annotations:
     quorate.dev/cluster-uid: 11111111-1111-1111-1111-111111111111
+    quorate.dev/namespace: shop
     quorate.dev/size: '1073741824'
   labels:
     app.kubernetes.io/component: member

@@ -144,7 +144,7 @@ pub enum Action {
         member: MemberId,
         kind: AlarmKind,
     },
-    /// Remove the finalizer of a deleted cluster whose members are deleted.
+    /// Remove the finalizer of a deleted cluster whose members are deleted, or are to be orphaned.
     ReleaseCluster,
     /// Record the stage of the migration in the cluster's status, with the members of etcd. The first
     /// record of a migration from etcd has the cluster's ID and the version to hold.

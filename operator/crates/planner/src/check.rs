@@ -161,7 +161,10 @@ impl SafetyCheck<'_> {
     fn allowed_now(&self, action: &Action) -> Checked {
         require(!self.observed.desired.paused, "a paused cluster is not changed")?;
         if self.is_deleted() {
-            return Ok(());
+            return require(
+                !self.observed.desired.orphans || *action == Action::ReleaseCluster,
+                "a deletion that orphans changes no member, Pod or volume",
+            );
         }
         if let Some(recorded) = self.observed.recorded.cluster_id {
             let other =
@@ -216,7 +219,10 @@ impl SafetyCheck<'_> {
                 || matches!(
                     action,
                     Action::RecordOperation { operation, .. }
-                        if matches!(operation.kind, OperationKind::RecoverQuorum { .. })
+                        if matches!(
+                            operation.kind,
+                            OperationKind::RecoverQuorum { .. } | OperationKind::Adopt { .. }
+                        )
                 );
             require(allowed, "without a quorum, only members that have their volume are started")?;
         }
@@ -625,8 +631,15 @@ impl SafetyCheck<'_> {
                 )?;
                 let kept = &self.observed.kept_volumes;
                 require(
-                    kept.iter().flatten().all(|volume| volume.number < object.number),
-                    "a cluster is not bootstrapped while newer volumes exist",
+                    kept.iter().flatten().all(|volume| {
+                        volume.released
+                            || self.observed.desired.restores && volume.number < object.number
+                    }),
+                    "a cluster is not bootstrapped while volumes with data exist",
+                )?;
+                require(
+                    self.observed.kept_pods.as_ref().is_some_and(Vec::is_empty),
+                    "a cluster is not bootstrapped while Pods without a member may exist",
                 )
             }
             Start::Existing => Ok(()),
@@ -667,6 +680,11 @@ impl SafetyCheck<'_> {
             Action::DeleteVolume { name, .. } => {
                 require(gone(name), "a volume is deleted only after its member was removed")?;
                 require(own(name), "a volume of another cluster is not deleted")?;
+                let volume = self.object(name).map(|object| &object.volume);
+                require(
+                    !matches!(volume, Some(Volume::Present(v)) if v.recreated),
+                    "a claim that a user has created again is not deleted",
+                )?;
                 let deletes = self.observed.desired.retention == Retention::Delete;
                 require(deletes, "a volume is deleted only if its retention is Delete")
             }
@@ -686,7 +704,8 @@ impl SafetyCheck<'_> {
                 )
             }
             Action::ReleaseCluster => require(
-                self.is_deleted() && self.observed.members.is_empty(),
+                self.is_deleted()
+                    && (self.observed.members.is_empty() || self.observed.desired.orphans),
                 "the cluster's finalizer is removed only after all member objects are deleted",
             ),
             Action::EnsureVolume { name } => {
@@ -753,6 +772,8 @@ impl SafetyCheck<'_> {
                 )?;
                 let follows = match (self.kind(), &operation.kind) {
                     (None, _) | (_, OperationKind::RecoverQuorum { .. }) => true,
+                    // The volumes that the operation was about are gone.
+                    (_, OperationKind::Adopt { .. }) => self.membership.is_none(),
                     // A voter failed while this member joined, and is removed first.
                     (Some(old), OperationKind::ReplaceMember { new, .. }) => {
                         old.joining() == [new.as_str()]

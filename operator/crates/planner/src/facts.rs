@@ -2,6 +2,7 @@
 //! whether it may be replaced. This module makes no decisions.
 
 mod data;
+mod existing;
 mod health;
 mod obstacles;
 mod replacement;
@@ -20,6 +21,7 @@ use crate::{
     VolumeFacts, VolumePhase,
 };
 
+pub(crate) use existing::Beginning;
 pub(crate) use replacement::Replacement;
 pub(crate) use revisions::Trial;
 pub(crate) use routes::Route;
@@ -233,6 +235,8 @@ impl<'a> Facts<'a> {
         let objects = self.objects.iter().map(|object| object.number.saturating_add(1));
         let kept = self.kept_volumes().iter();
         let numbers = objects.chain(kept.map(|volume| volume.number.saturating_add(1)));
+        let pods = self.kept_pods().iter().map(|pod| pod.number.saturating_add(1));
+        let numbers = numbers.chain(pods);
         let recorded = self.observed.recorded.member_number_next;
         numbers.max().unwrap_or(0).max(recorded)
     }

@@ -78,9 +78,9 @@ pub use migration::{
 };
 pub use observed::{
     Alarm, AlarmKind, Budget, ClusterMember, DesiredState, Expansion, FailedAction, Growth,
-    KeptVolume, MemberObject, Membership, Observed, Pending, Pod, PodFacts, PodPhase, Recorded,
-    RecoverOrder, Remedy, Retention, Start, Storage, Target, Volume, VolumeFacts, VolumePhase,
-    VolumeSize,
+    KeptPod, KeptVolume, MemberObject, Membership, Observed, Origin, Pending, Pod, PodFacts,
+    PodPhase, Recorded, RecoverOrder, Remedy, Retention, Start, Storage, Target, Volume,
+    VolumeFacts, VolumePhase, VolumeSize,
 };
 pub use plan::{Plan, plan};
 pub use policy::Policy;
@@ -89,5 +89,5 @@ pub use progress::{EtcdSummary, MigrationPhase, Progress};
 pub use quorum::{MemberId, Role};
 pub use summary::{MemberSummary, Phase, Quorum, Summary};
 pub use waiting::{
-    BlockedChange, Broken, Part, RecoveryRefused, Survivor, VersionRefused, WaitingOn,
+    BlockedChange, Broken, ExistingData, Part, RecoveryRefused, Survivor, VersionRefused, WaitingOn,
 };

@@ -6,10 +6,10 @@
 use std::fmt::Write as _;
 
 use crate::facts::{answer, has_disk_fault, is_terminating};
-use crate::waiting::Span;
+use crate::waiting::{Span, release};
 use crate::{
     Action, Broken, MemberObject, Observed, OperationKind, Outcome, Pending, Pod, PodFacts,
-    PodPhase, Probe, Replace, WaitingOn,
+    PodPhase, Probe, Replace, Retention, WaitingOn,
 };
 
 /// Shorter durations are not shown, because most starts take less.
@@ -75,6 +75,8 @@ impl WaitingOn {
                 )
             }),
             WaitingOn::OthersMayDecide { members, .. } => others_may_decide(members, observed),
+            WaitingOn::ExistingData(data) => Some(data.message(&observed.desired.cluster)),
+            WaitingOn::ClusterIdMismatch { .. } => two_stores(observed),
             WaitingOn::TargetInProgress { .. } => Some(change_waits(observed)),
             WaitingOn::QuorumLost {
                 voters,
@@ -102,6 +104,43 @@ impl WaitingOn {
         };
         sentence.unwrap_or_else(|| self.to_string())
     }
+}
+
+/// For a cluster that has started next to the members of an earlier one. Its recorded ID is then
+/// that of the newer store, which says nothing about the data that the user wants.
+fn two_stores(observed: &Observed) -> Option<String> {
+    let recorded = observed.recorded.cluster_id?;
+    let mut members: Vec<&MemberObject> = observed.members.iter().collect();
+    members.sort_by_key(|object| object.number);
+    let (earlier, own): (Vec<_>, Vec<_>) = members
+        .into_iter()
+        .filter_map(|object| Some((object, answer(object)?.cluster_id)))
+        .partition(|(_, cluster_id)| *cluster_id != recorded);
+    let (first, _) = own.first()?;
+    let (_, found) = earlier.first()?;
+    let is_earlier = |object: &MemberObject| {
+        let claim = crate::facts::volume(object);
+        object.number < first.number && first.seed
+            || claim.is_some_and(|claim| claim.cluster_uid != observed.desired.uid)
+    };
+    if !earlier.iter().all(|(object, _)| is_earlier(object)) || observed.desired.storage.ephemeral {
+        return None;
+    }
+    let earlier: Vec<&str> = earlier.iter().map(|(object, _)| object.name.as_str()).collect();
+    let own: Vec<&str> = own.iter().map(|(object, _)| object.name.as_str()).collect();
+    let retain = match observed.desired.retention {
+        Retention::Retain => "",
+        Retention::Delete => "set spec.storage.retention to Retain, ",
+    };
+    Some(format!(
+        "two stores have this name: the earlier data is on {} (cluster ID {found}), and a new \
+         store was started on {} (cluster ID {recorded}); to continue with the earlier data, \
+         {retain}run {}, then delete the QuorateCluster and create it again; to continue with the \
+         new store, label the other claims instead",
+        and(&earlier),
+        and(&own),
+        release(&own)
+    ))
 }
 
 /// Names the disk as Kubernetes does, because the member knows only its path.
@@ -164,6 +203,13 @@ fn cannot_start(object: &MemberObject, how: Broken, observed: &Observed) -> Stri
             let _ = write!(text, "; see `kubectl logs --previous {name}`");
         }
         _ => {}
+    }
+    if how == Broken::RecreatedVolume {
+        let _ = write!(
+            text,
+            "; if it has all data of the old claim, run `kubectl patch quoratemember {name} \
+             --subresource=status --type=merge --patch='{{\"status\":{{\"volumeUID\":null}}}}'`"
+        );
     }
     // Without a quorum the member cannot be replaced, and its data may be needed.
     if how == Broken::VolumeNode && observed.membership.is_some() && !object.deletion_requested {

@@ -23,6 +23,10 @@ pub struct Observed {
     /// could not be read. Then no new member number is used, because it may be that of an old
     /// volume.
     pub kept_volumes: Option<Vec<KeptVolume>>,
+    /// Pods named like members of this cluster that have neither a member object nor an owner.
+    /// `None`: they could not be read.
+    pub kept_pods: Option<Vec<KeptPod>>,
+    pub origin: Origin,
     /// `None`: no member answered a linearizable MemberList. That does not prove that the quorum is
     /// lost.
     pub membership: Option<Membership>,
@@ -54,12 +58,16 @@ pub struct DesiredState {
     pub paused: bool,
     /// The cluster has a deletion timestamp.
     pub deletion_requested: bool,
+    /// The deletion keeps everything that the cluster owns, as with `--cascade=orphan`.
+    pub orphans: bool,
     pub deletion_protection: bool,
     /// Applies to the volume of a removed member, and to all volumes when the cluster is deleted.
     pub retention: Retention,
     pub storage: Storage,
-    /// Adopt the volumes that a deleted cluster of the same name has left.
+    /// Of the volumes of several deleted clusters of the same name, adopt those of the last one.
     pub adopt: bool,
+    /// The first member starts with the data of a backup.
+    pub restores: bool,
     /// A user has requested the recovery of a lost quorum.
     pub recover: Option<RecoverOrder>,
     /// The text of a recovery request that does not name a cluster and a member.
@@ -288,6 +296,7 @@ impl Volume {
                 nodes_unread: false,
                 node_needed_in: None,
                 released: false,
+                recreated: false,
                 cluster_uid: String::new(),
                 size: bytes.map(|bytes| VolumeSize {
                     requested_bytes: bytes,
@@ -312,6 +321,10 @@ pub struct VolumeFacts {
     pub node_needed_in: Option<String>,
     /// It has the label of a released volume: its member was removed, and it is never adopted.
     pub released: bool,
+    /// It has replaced the claim that the member last ran on, and may have the same data, older
+    /// data or none. Until the member answers from it, it is never deleted, and its phase is `Lost`
+    /// unless it has a Pod, or an adoption or a recovery is in progress.
+    pub recreated: bool,
     /// UID of the cluster that its data belongs to; empty if the claim does not have the
     /// annotation.
     pub cluster_uid: String,
@@ -370,11 +383,32 @@ pub struct KeptVolume {
     /// The number in the member's name.
     pub number: u64,
     pub uid: String,
+    /// It has the label of the cluster. Otherwise it may belong to another program.
+    pub labelled: bool,
     /// It has the label of a released volume: its member was removed.
     pub released: bool,
     /// UID of the cluster that its data belongs to; empty if the claim does not have the
     /// annotation.
     pub cluster_uid: String,
+}
+
+/// A Pod without a member object, as a restore creates it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeptPod {
+    /// Its name, `<cluster>-<number>`.
+    pub member: String,
+    pub number: u64,
+    /// It has the label of a voter, so the client Service selects it.
+    pub labelled_voter: bool,
+}
+
+/// Where the data on the claims that are not released comes from.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// A cluster has started from the backup that the spec names, and has run on these claims since.
+    pub is_restored: bool,
+    /// The data was written there, and has the peer URLs of that namespace.
+    pub other_namespace: Option<String>,
 }
 
 /// The membership, from a linearizable MemberList.
@@ -406,8 +440,9 @@ pub struct ClusterMember {
     pub name: String,
     pub peer_urls: Vec<String>,
     pub role: Role,
-    /// The number n if its peer URL is that of `<cluster>-<n>` and n was assigned already. It
-    /// distinguishes a member whose object was deleted from one that the operator did not add.
+    /// The number n if its peer URL is that of `<cluster>-<n>` and n was assigned already,
+    /// or the member has started under that name. It distinguishes a member whose object was
+    /// deleted from one that the operator did not add.
     pub number: Option<u64>,
 }
 

@@ -1,6 +1,7 @@
 //! The plan: a list of stages, the most urgent first. A stage returns an action, waits, or lets the
 //! next stage decide.
 
+mod adopt;
 mod bootstrap;
 mod cleanup;
 mod continue_operation;
@@ -44,6 +45,7 @@ pub fn plan(observed: &Observed, policy: &Policy) -> Plan {
     planner.report_findings();
     planner.report_deleted_claims();
     planner.report_unused_volumes();
+    planner.report_stray_pods();
     planner.report_shared_nodes();
     let Planner { facts, waiting } = planner;
     let summary = Summary::of(&facts, action.as_ref(), &waiting);
@@ -204,7 +206,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// A cluster that was created again starts empty, and its user may expect the old data.
+    /// A cluster that was restored from a backup, or has adopted other volumes, does not use these.
     fn report_unused_volumes(&mut self) {
         let desired = &self.facts.observed.desired;
         let recorded = &self.facts.observed.recorded;
@@ -475,6 +477,7 @@ impl<'a> Planner<'a> {
                 Volume::Present(volume) => match volume.phase {
                     VolumePhase::Bound | VolumePhase::Pending | VolumePhase::NoNodeNow => None,
                     VolumePhase::Stranded => Some(Broken::Stranded),
+                    VolumePhase::Lost if volume.recreated => Some(Broken::RecreatedVolume),
                     VolumePhase::Lost | VolumePhase::Terminating => Some(Broken::NoVolume),
                 },
             };
@@ -552,7 +555,8 @@ impl<'a> Planner<'a> {
         let name = object.name.clone();
         if let Some(volume) = volume(object) {
             let uid = volume.uid.clone();
-            let keeps = self.facts.observed.desired.retention == Retention::Retain;
+            let keeps =
+                self.facts.observed.desired.retention == Retention::Retain || volume.recreated;
             // An adopted volume whose member is not in the membership is not changed.
             let others = volume.cluster_uid != self.facts.observed.desired.uid;
             let goes = others || volume.phase == VolumePhase::Terminating;

@@ -1,12 +1,15 @@
 //! The reasons why a plan does not take an action.
 
 mod display;
+mod existing;
 
 use quorum::{MemberId, Verdict};
 
 use crate::{Action, ClusterId, Pending, Remedy, Replace, Version};
 
 pub(crate) use display::Span;
+pub use existing::ExistingData;
+pub(crate) use existing::release;
 
 /// Why the operator waits or refuses an action. Each reason is shown in the status and reported
 /// once as an Event.
@@ -189,6 +192,8 @@ pub enum WaitingOn {
         member: Option<String>,
         kind: crate::AlarmKind,
     },
+    /// Pods, claims or members of the cluster's name could hold data, and a user has to decide.
+    ExistingData(ExistingData),
     /// Volumes of deleted clusters of the same name are not adopted. For information only.
     VolumesLeftAlone {
         /// The members that they belonged to.
@@ -278,8 +283,8 @@ pub enum Broken {
     VolumeNode,
     /// No existing node can use its volume.
     Stranded,
-    /// Its volume claim belongs to another cluster of the same name.
-    ForeignVolume,
+    /// Its volume claim was created again, and other members may have newer data.
+    RecreatedVolume,
     /// Its volume is lost, and a member that had data never starts on an empty volume.
     NoVolume,
     /// Its container cannot be created from its spec.
@@ -413,6 +418,7 @@ impl WaitingOn {
             WaitingOn::PodRejected { .. } => "PodRejected",
             WaitingOn::RemedyFailed { .. } | WaitingOn::ActionFailed { .. } => "Refused",
             WaitingOn::AlarmRaised { .. } => "AlarmRaised",
+            WaitingOn::ExistingData(_) => "ExistingData",
             WaitingOn::VolumesLeftAlone { .. } => "VolumesLeftAlone",
             WaitingOn::VotersShareNode { .. } => "VotersShareNode",
             WaitingOn::VolumeGrowing { .. } => "VolumeGrowing",
@@ -494,6 +500,7 @@ impl WaitingOn {
                 | WaitingOn::VolumeGrowing { overdue: true, .. }
                 | WaitingOn::VolumeTooSmall { .. }
                 | WaitingOn::DataLossRefused { .. }
+                | WaitingOn::ExistingData(_)
                 | WaitingOn::OperationOverdue { .. }
                 | WaitingOn::MigrationBlocked { .. }
                 | WaitingOn::HandedOver

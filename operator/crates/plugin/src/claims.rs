@@ -16,7 +16,7 @@ use crate::words::{age, columns, or_dash};
 /// Increased when a field is removed or changes its meaning.
 const VERSION: u32 = 1;
 
-const ADVICE: &str = "\nA new cluster with spec.bootstrap.adopt takes the claims of the last deleted cluster of its name.\n\
+const ADVICE: &str = "\nA new cluster continues with the claims of a deleted cluster of its name.\n\
                       `kubectl delete pvc CLAIM` deletes a claim with its data.\n";
 
 #[derive(Debug, Args)]

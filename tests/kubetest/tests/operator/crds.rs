@@ -536,12 +536,6 @@ fn update_rules() -> Vec<UpdateRule> {
             rejected: vec![restore(json!({"backupName": "c"}))],
         },
         UpdateRule {
-            text: "bootstrap.adopt cannot be removed",
-            stored: with(cluster("adopting"), &json!({"spec": {"bootstrap": {"adopt": true}}})),
-            accepted: vec![json!({"spec": {"replicas": 5}})],
-            rejected: vec![json!({"spec": {"bootstrap": null}})],
-        },
-        UpdateRule {
             text: "restoreFrom cannot be removed",
             stored: with(cluster("restoring"), &restore(json!({"backupName": "b"}))),
             accepted: vec![json!({"spec": {"replicas": 5}})],

@@ -58,6 +58,7 @@ fn the_commands_of_the_gitops_page_work() {
 
     let mut again = spec(1);
     again["storage"]["retention"] = json!("Delete");
+    again["tls"] = json!({"enabled": true});
     cluster.apply(&again);
     cluster.until_ready(1, STEP);
     operator.kill();
@@ -71,7 +72,7 @@ fn the_commands_of_the_gitops_page_work() {
     assert!(cluster.list("quoratebackups").is_empty());
     cluster
         .until("the deletion", STEP, |object| object.is_null() && cluster.list("pods").is_empty());
-    assert_eq!(cluster.list("persistentvolumeclaims").len(), 2);
+    assert_eq!(cluster.list("persistentvolumeclaims").len(), 1);
     page.finish();
 }
 

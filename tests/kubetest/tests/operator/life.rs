@@ -152,8 +152,8 @@ fn a_changed_retention_applies_to_existing_volume_claims() {
 }
 
 #[test]
-fn a_new_cluster_of_the_same_name_has_new_data_unless_it_adopts() {
-    let test = "a_new_cluster_of_the_same_name_has_new_data_unless_it_adopts";
+fn a_new_cluster_of_the_same_name_starts_empty_only_on_request() {
+    let test = "a_new_cluster_of_the_same_name_starts_empty_only_on_request";
     let Some(world) = world(test) else {
         return;
     };
@@ -179,7 +179,13 @@ fn a_new_cluster_of_the_same_name_has_new_data_unless_it_adopts() {
     assert!(seen.iter().all(|call| call.name != "MemberRemove"), "{seen:?}");
     assert_eq!(names(&cluster.list("persistentvolumeclaims")), claims);
 
+    // A claim without the label may be that of another program.
+    cluster.kubectl(&["label", "pvc", "data-q-0", "quorate.dev/cluster-"]);
     cluster.apply(&cluster_spec);
+    let waits = cluster.until_waiting("ExistingData", STEP);
+    assert_eq!(condition(&waits, "Stalled"), "True");
+    let label = ["quorate.dev/cluster=q", "quorate.dev/released=true"];
+    cluster.kubectl(&["label", "pvc", "data-q-0", label[0], label[1]]);
     let second = cluster.until_ready(1, STEP);
     assert_ne!(second["status"]["clusterID"], first["status"]["clusterID"]);
     let kept = cluster.etcdctl().ok(&["get", "kept", "--print-value-only"]);
@@ -190,6 +196,7 @@ fn a_new_cluster_of_the_same_name_has_new_data_unless_it_adopts() {
     // The volumes of the last cluster are adopted and deleted with it; those of the first one stay.
     cluster.etcdctl().ok(&["put", "kept", "newer"]);
     delete();
+    cluster.kubectl(&["label", "pvc", "data-q-0", "quorate.dev/released-"]);
     cluster_spec["bootstrap"] = json!({"adopt": true});
     cluster_spec["storage"]["retention"] = json!("Delete");
     cluster.apply(&cluster_spec);
@@ -334,9 +341,8 @@ fn a_protected_cluster_stays_and_a_deleted_one_can_be_adopted() {
     });
     assert_eq!(cluster.list("persistentvolumeclaims").len(), 3);
 
-    // A new cluster of the same name only takes the old data with `adopt`.
+    // A new cluster of the same name continues with the old data.
     cluster_spec["deletionProtection"] = json!(false);
-    cluster_spec["bootstrap"] = json!({"adopt": true});
     cluster_spec["storage"]["retention"] = json!("Delete");
     cluster.apply(&cluster_spec);
     let object = cluster.until_ready(3, STEP * 2);

@@ -33,6 +33,7 @@ mod cluster;
 mod crash;
 mod crds;
 mod docs;
+mod existing_data;
 mod extremes;
 mod failures;
 mod fake_kubelet;

@@ -111,27 +111,30 @@ fn unused_claims_and_an_outdated_status_are_shown() {
     let cluster = Cluster::create(world, "left", &spec(1));
     let mut operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let user = User::of(world, &cluster.ns.name);
-    let install_again = |spec: &Value| {
-        cluster.kubectl(&["delete", "qc", "q", "--timeout=120s"]);
-        cluster.apply(spec);
-        cluster.until_ready(1, STEP)
-    };
+    let delete = || cluster.kubectl(&["delete", "qc", "q", "--timeout=120s"]);
+    let label = |claim, label| cluster.kubectl(&["label", "pvc", claim, label]);
     let first = cluster.until_ready(1, STEP);
     assert_eq!(user.ok(&["quorate", "claims"]), "");
-    let second = install_again(&with(spec(1), &json!({"storage": {"retention": "Delete"}})));
-    let note = second["status"]["waiting"].to_string();
-    assert!(note.contains("data-q-0") && note.contains("spec.bootstrap.adopt"), "{note}");
+    delete();
+    label("data-q-0", "quorate.dev/released=true");
+    cluster.apply(&spec(1));
+    cluster.until_ready(1, STEP);
+    label("data-q-0", "quorate.dev/released-");
+    let note = cluster.until_waiting("VolumesLeftAlone", STEP)["status"]["waiting"].to_string();
+    assert!(note.contains("data-q-0") && note.contains("quorate.dev/released=true"), "{note}");
     cluster.until_event("VolumesLeftAlone");
     let claims: Value =
         serde_json::from_str(&user.ok(&["quorate", "claims", "q", "-ojson"])).unwrap();
     assert_eq!(claims["claims"].as_array().map(Vec::len), Some(1), "{claims}");
     assert_eq!(claims["claims"][0]["name"], "data-q-0");
 
-    // The advice of the note works, and the field can be left out afterwards.
-    let third = install_again(&with(spec(1), &json!({"bootstrap": {"adopt": true}})));
-    assert_eq!(third["status"]["clusterID"], first["status"]["clusterID"]);
+    // The next cluster does not choose between the two, and the advice of the note works.
+    delete();
     cluster.apply(&spec(1));
-    cluster.until_ready(1, STEP);
+    cluster.until_waiting("ExistingData", STEP);
+    label("data-q-1", "quorate.dev/released=true");
+    let third = cluster.until_ready(1, STEP);
+    assert_eq!(third["status"]["clusterID"], first["status"]["clusterID"]);
 
     assert!(user.ok(&["quorate", "status"]).contains(": ready\n"));
     operator.kill();

@@ -82,13 +82,4 @@ impl<'a> Facts<'a> {
         }
         voters.into_iter().filter(|voter| claim_deleted(voter) && self.has_data(voter)).collect()
     }
-
-    /// The claim belongs to another cluster of this name, it is not being adopted, and this member
-    /// has never run on it.
-    pub(crate) fn has_foreign_volume(&self, object: &MemberObject) -> bool {
-        let other = volume(object).is_some_and(|volume| {
-            !volume.cluster_uid.is_empty() && volume.cluster_uid != self.observed.desired.uid
-        });
-        other && object.last_role.is_none() && !self.has_data(object)
-    }
 }

@@ -1,21 +1,20 @@
-//! Bootstrap: starts the first member, or adopts the volumes of a deleted cluster, until there is a
-//! quorum.
+//! Bootstrap: starts the first member of a cluster that has no data, until there is a quorum.
 
-use crate::facts::{answer, broken, has_usable_volume, pod, volume};
+use crate::facts::{Beginning, answer, broken, pod};
 use crate::{
-    Action, Answer, Broken, MemberObject, OperationKind, Outcome, Part, Pod, PodPhase, Role, Start,
-    Volume, VolumePhase, WaitingOn, Why,
+    Action, Answer, ExistingData, MemberObject, OperationKind, Outcome, Part, Pod, PodPhase, Role,
+    Start, Volume, VolumePhase, WaitingOn, Why,
 };
 
 use super::{Next, Planner};
 
-impl<'a> Planner<'a> {
+impl Planner<'_> {
     /// Runs until the cluster's ID is recorded, and never again: a member that starts with `new` on
     /// an empty volume would serve an empty store under the same name.
     pub(super) fn bootstrap(&mut self) -> Next {
         let observed = self.facts.observed;
         if observed.recorded.cluster_id.is_some() {
-            return Next::Idle;
+            return self.adopt_with_id();
         }
         if self.differs() && self.acceptable() {
             return self.record_desired();
@@ -23,6 +22,16 @@ impl<'a> Planner<'a> {
         let Some(target) = self.facts.target() else {
             return Next::Wait;
         };
+        if let Some(data) = self.facts.unwanted_data() {
+            return self.wait(WaitingOn::ExistingData(data));
+        }
+        let kind = self.facts.operation().map(|operation| &operation.kind);
+        if let Some(OperationKind::Bootstrap { member }) = kind {
+            match self.yield_to_late_data(member) {
+                Next::Idle => {}
+                next => return next,
+            }
+        }
         let had_members = self.facts.objects.iter().any(|object| object.last_role.is_some());
         if self.facts.membership.is_some() {
             return self.record_cluster_id();
@@ -31,22 +40,19 @@ impl<'a> Planner<'a> {
             return self.hibernate_before_bootstrap(had_members);
         }
         self.overdue();
-        if had_members {
+        if had_members && !self.facts.adopts() && (kind.is_some() || !self.has_volumes_to_adopt()) {
             // The records were lost, but the cluster exists.
             return self.record_cluster_id();
         }
         if observed.kept_volumes.is_none() {
             return self.unreadable(&observed.desired.cluster, Part::KeptVolumes);
         }
-        match self.facts.operation().map(|operation| &operation.kind) {
+        if observed.kept_pods.is_none() {
+            return self.unreadable(&observed.desired.cluster, Part::Pod);
+        }
+        match kind {
             Some(OperationKind::Adopt { cluster_uid }) => self.adopt(cluster_uid),
-            Some(OperationKind::Bootstrap { member }) => {
-                if self.is_alone(number_in(member).unwrap_or_default()) {
-                    self.first_member(member)
-                } else {
-                    self.finish(Outcome::NotWanted)
-                }
-            }
+            Some(OperationKind::Bootstrap { member }) => self.first_member(member),
             _ => self.begin_bootstrap(),
         }
     }
@@ -68,49 +74,52 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Whether no other member object exists, and no volume with this number or a higher one.
-    /// Otherwise a cluster that started with this member may exist. Lower numbers belong to
-    /// clusters that were deleted earlier.
-    fn is_alone(&self, number: u64) -> bool {
-        let mut objects = self.facts.objects.iter();
-        let mut kept = self.facts.kept_volumes().iter();
-        objects.all(|object| object.number == number) && kept.all(|kept| kept.number < number)
+    /// A restore may create objects after the bootstrap has begun. As long as the first member has
+    /// no volume, the cluster can still continue with them.
+    fn yield_to_late_data(&mut self, first: &str) -> Next {
+        let members = self.facts.rivals_of(first, number_in(first).unwrap_or_default());
+        if members.is_empty() {
+            return Next::Idle;
+        }
+        let has_own_volume = self.facts.object(first).is_some_and(|object| {
+            object.volume != Volume::Absent && !self.facts.has_foreign_volume(object)
+        });
+        if has_own_volume {
+            self.wait(WaitingOn::ExistingData(ExistingData::Late { members }))
+        } else {
+            self.finish(Outcome::NotWanted)
+        }
     }
 
-    /// Restoring objects without their status loses the records. Then the objects and volumes of
-    /// other members show that the cluster exists, and its first member must not bootstrap another
-    /// one.
+    /// Members of the cluster lack their objects, or the claims that their statuses name.
+    fn has_volumes_to_adopt(&self) -> bool {
+        let cluster = self.facts.cluster_of_members();
+        let mut kept = self.facts.unreleased_volumes().into_iter();
+        kept.any(|volume| Some(&volume.cluster_uid) == cluster)
+            || self.facts.has_only_recreated_volumes()
+    }
+
+    /// A first member that this cluster has not created may be one of several that a restore
+    /// creates, so it bootstraps only if it cannot have data.
     fn begin_bootstrap(&mut self) -> Next {
-        let observed = self.facts.observed;
-        let mut kept = self.facts.kept_volumes().iter();
-        if let Some(seed) = self.facts.objects.iter().find(|object| object.seed)
-            && self.is_alone(seed.number)
-        {
+        let may_begin = |seed: &MemberObject| {
+            let is_empty = seed.seed && self.facts.is_ephemeral() && seed.pod == Pod::Absent;
+            (self.facts.is_own_seed(seed) || is_empty)
+                && seed.last_role.is_none()
+                && self.facts.rivals_of(&seed.name, seed.number).is_empty()
+        };
+        if let Some(seed) = self.facts.objects.iter().find(|object| may_begin(object)) {
             let member = seed.name.clone();
             return self.begin_operation(OperationKind::Bootstrap { member }, 0, false);
         }
-        if observed.desired.adopt && kept.any(|volume| !volume.released)
-            || !self.facts.objects.is_empty()
-        {
-            let cluster_uid = self.previous_cluster();
-            return self.begin_operation(OperationKind::Adopt { cluster_uid }, 0, false);
+        match self.facts.beginning() {
+            Beginning::New => {
+                let member = self.facts.name_for(self.facts.next_number());
+                self.begin_operation(OperationKind::Bootstrap { member }, 1, false)
+            }
+            Beginning::Adopt(cluster_uid) => self.begin_adoption(cluster_uid),
+            Beginning::Unclear(data) => self.wait(WaitingOn::ExistingData(data)),
         }
-        let member = self.facts.name_for(self.facts.next_number());
-        self.begin_operation(OperationKind::Bootstrap { member }, 1, false)
-    }
-
-    /// UID of the cluster whose volumes are adopted: that of the existing members if their statuses
-    /// were lost, otherwise the last cluster of this name, whose members have the highest numbers.
-    fn previous_cluster(&self) -> String {
-        let mut members = self.facts.objects.iter().rev();
-        let of_members = members.find_map(|object| volume(object).map(|data| &data.cluster_uid));
-        let kept = self.facts.kept_volumes().iter();
-        let last = kept
-            .filter(|volume| !volume.released)
-            .max_by_key(|volume| volume.number)
-            .map(|volume| &volume.cluster_uid);
-        let own = &self.facts.observed.desired.uid;
-        of_members.or(last).unwrap_or(own).clone()
     }
 
     fn first_member(&mut self, name: &str) -> Next {
@@ -132,7 +141,7 @@ impl<'a> Planner<'a> {
 
     /// Gives a member the newest revision and a volume, and deletes a Pod that cannot start. Before
     /// the first quorum every edit of the spec may be applied at once.
-    fn prepare(&mut self, object: &MemberObject) -> Next {
+    pub(super) fn prepare(&mut self, object: &MemberObject) -> Next {
         let stuck = pod(object).is_some_and(|pod| broken(pod).is_some());
         if object.pod == Pod::Absent || stuck {
             match self.set_target_revision(object) {
@@ -154,11 +163,6 @@ impl<'a> Planner<'a> {
         }
         match &object.volume {
             Volume::Unknown => self.unreadable(&object.name, Part::Volume),
-            Volume::Present(_) if self.facts.has_foreign_volume(object) => {
-                let member = object.name.clone();
-                let how = Broken::ForeignVolume;
-                self.wait(WaitingOn::MemberCannotStart { member, how })
-            }
             Volume::Absent => self.attempt(Action::EnsureVolume { name: object.name.clone() }),
             Volume::Present(volume)
                 if matches!(volume.phase, VolumePhase::Lost | VolumePhase::Terminating)
@@ -170,46 +174,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Creates member objects for the volumes and a Pod on each; the members then elect a leader.
-    /// Unless `spec.bootstrap.adopt` is set, this takes only volumes with higher numbers than an
-    /// existing member.
-    fn adopt(&mut self, cluster_uid: &str) -> Next {
-        let observed = self.facts.observed;
-        let oldest = self.facts.objects.first().map(|object| object.number);
-        let kept = self.facts.kept_volumes().iter().filter(|volume| {
-            !volume.released
-                && (observed.desired.adopt || oldest.is_none_or(|oldest| volume.number > oldest))
-        });
-        let (mut kept, others): (Vec<_>, Vec<_>) =
-            kept.partition(|volume| volume.cluster_uid == cluster_uid);
-        if !others.is_empty() {
-            self.note(WaitingOn::VolumesLeftAlone {
-                members: others.iter().map(|volume| volume.member.clone()).collect(),
-            });
-        }
-        kept.sort_by_key(|volume| volume.number);
-        if let Some(volume) = kept.first() {
-            return self.ensure_object(&volume.member, volume.number, false);
-        }
-        let started = self.for_each_member(|planner, object| {
-            if !has_usable_volume(object) {
-                return Next::Idle;
-            }
-            match planner.prepare(object) {
-                Next::Idle if object.pod == Pod::Absent => {
-                    planner.start_pod(object, Start::Existing)
-                }
-                next => next,
-            }
-        });
-        match started {
-            Next::Act(action) => Next::Act(action),
-            Next::Wait | Next::Idle => self.record_cluster_id(),
-        }
-    }
-
     /// Records the cluster ID that the members report, provided that they agree.
-    fn record_cluster_id(&mut self) -> Next {
+    pub(super) fn record_cluster_id(&mut self) -> Next {
         if let Some(membership) = self.facts.membership {
             return Next::Act(Action::RecordClusterId(membership.cluster_id));
         }

@@ -28,6 +28,9 @@ impl<'a> Planner<'a> {
             self.note(WaitingOn::DeletionProtected);
             return Next::Idle;
         }
+        if desired.orphans {
+            return Next::Act(Action::ReleaseCluster);
+        }
         if self.facts.leaves_before_deletion() {
             return Next::Idle;
         }
@@ -54,7 +57,7 @@ impl<'a> Planner<'a> {
             return Next::Wait;
         }
         let volumes = self.for_each_member(|planner, object| {
-            if retention != Retention::Delete {
+            if retention != Retention::Delete && !planner.facts.has_never_served(object) {
                 return Next::Idle;
             }
             if object.volume == Volume::Unknown {
@@ -62,15 +65,20 @@ impl<'a> Planner<'a> {
             }
             match volume(object) {
                 // Only this cluster's own volumes. The claim of a deleted cluster that was to be
-                // adopted stays.
+                // adopted stays, and so does one that a user has restored.
                 Some(volume)
                     if volume.phase != VolumePhase::Terminating
-                        && volume.cluster_uid == desired.uid =>
+                        && volume.cluster_uid == desired.uid
+                        && !volume.recreated =>
                 {
-                    planner.attempt(Action::DeleteVolume {
-                        name: object.name.clone(),
-                        uid: volume.uid.clone(),
-                    })
+                    let name = object.name.clone();
+                    let uid = volume.uid.clone();
+                    match retention {
+                        Retention::Delete => planner.attempt(Action::DeleteVolume { name, uid }),
+                        Retention::Retain if volume.released => Next::Idle,
+                        // The next cluster of this name would wait for a quorum on it.
+                        Retention::Retain => planner.attempt(Action::ReleaseVolume { name, uid }),
+                    }
                 }
                 _ => Next::Idle,
             }

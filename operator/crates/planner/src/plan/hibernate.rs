@@ -1,6 +1,6 @@
 //! Hibernation: deletes all Pods, keeps volumes and member objects, and starts the members again.
 
-use crate::facts::pod;
+use crate::facts::{answer, pod};
 use crate::{OperationKind, Outcome, Part, Pod, Volume, WaitingOn, Why};
 
 use super::{Next, Planner};
@@ -72,6 +72,11 @@ impl Planner<'_> {
     fn hibernate_again(&mut self) -> Next {
         let may_abandon = match self.facts.operation().map(|operation| &operation.kind) {
             Some(OperationKind::Wake) => true,
+            // After a member has run on its claim, those that were created again would wait for a user.
+            Some(OperationKind::Adopt { .. }) => {
+                self.facts.is_overdue()
+                    || self.facts.objects.iter().all(|object| answer(object).is_none())
+            }
             Some(OperationKind::RollMember { .. } | OperationKind::GrowOffline { .. }) => {
                 self.is_stuck()
             }

@@ -3,7 +3,7 @@
 
 use quorum::need;
 
-use crate::facts::{answer, claim_deleted, has_usable_volume, pod};
+use crate::facts::{answer, claim_deleted, has_usable_volume, pod, volume};
 use crate::{
     Action, MemberObject, Operation, OperationKind, Outcome, Part, Pod, PodPhase, Recorded,
     RecoverOrder, RecoveryRefused, Start, Volume, WaitingOn, Why,
@@ -112,7 +112,7 @@ impl<'a> Planner<'a> {
         if self.facts.is_ephemeral() {
             return Some(RecoveryRefused::Ephemeral);
         }
-        if !has_usable_volume(survivor) {
+        if !has_usable_volume(survivor) && !volume(survivor).is_some_and(|data| data.recreated) {
             return Some(RecoveryRefused::NoVolume { named });
         }
         if pod(survivor).is_some_and(|pod| pod.node_silent) {

@@ -290,6 +290,7 @@ impl Display for WaitingOn {
                 "spec.storage.size is {bytes} bytes, expected at least {needed}, twice the \
                  database plus the log; raise it, or delete keys, compact and defragment"
             ),
+            WaitingOn::ExistingData(data) => data.fmt(f),
             WaitingOn::VolumesLeftAlone { members } => {
                 let (older, newest) = members.split_at(members.len().saturating_sub(CLAIMS_NAMED));
                 write!(f, "the volume claims data-{}", newest.join(", data-"))?;
@@ -298,9 +299,9 @@ impl Display for WaitingOn {
                 }
                 f.write_str(
                     " have the data of a deleted cluster of this name, which this cluster does not \
-                     use; to continue with that data, delete this cluster and its own claims, and \
-                     create it again with spec.bootstrap.adopt: true; otherwise delete them \
-                     (`kubectl quorate claims`)",
+                     use; to continue with that data, label the claims of this cluster with \
+                     quorate.dev/released=true, delete it and create it again; otherwise delete \
+                     them (`kubectl quorate claims`)",
                 )
             }
             WaitingOn::VotersShareNode { node, members } => write!(
@@ -347,7 +348,7 @@ impl Display for WaitingOn {
                 f,
                 "{volumes} volumes were adopted, {answering} of their members answer, and there is \
                  no quorum yet; if that lasts, check that spec.tls.enabled is as in the cluster \
-                 that wrote the volumes"
+                 that wrote the volumes, and that the volumes have their data"
             ),
         }
     }
@@ -382,9 +383,9 @@ impl Display for Broken {
             Broken::Volume => Pending::Volume.fmt(f),
             Broken::VolumeNode => Pending::VolumeNode.fmt(f),
             Broken::Stranded => f.write_str("the node of its volume no longer exists"),
-            Broken::ForeignVolume => f.write_str(
-                "its volume claim belongs to a deleted cluster of the same name; use another \
-                 cluster name, or delete the claim if its data is not needed",
+            Broken::RecreatedVolume => f.write_str(
+                "its volume claim was created again, and may lack writes that the member has \
+                 acknowledged",
             ),
             Broken::NoVolume => f.write_str("its volume is lost"),
             Broken::Config => Pending::Config.fmt(f),

@@ -88,7 +88,23 @@ fn a_ready_cluster_names_the_claims_of_a_deleted_one() {
     let waiting = plan(&observed, &world.policy).waiting;
     let note = waiting.iter().find(|wait| wait.reason() == "VolumesLeftAlone");
     let message = note.unwrap().message(&observed);
-    for part in ["claims data-x-3, data-x-4", "data-x-9 and 2 older ones", "spec.bootstrap.adopt"] {
+    for part in ["claims data-x-3, data-x-4", "data-x-9 and 2 older ones", "create it again"] {
         assert!(message.contains(part), "{message}");
     }
+}
+
+/// A release with the retention Delete is installed again before its claim is gone.
+#[test]
+fn a_claim_that_is_being_deleted_is_not_adopted() {
+    let mut world = World::new(1);
+    while world.members.is_empty() {
+        world.act(&plan(&world.observe(), &world.policy).action.unwrap()).unwrap();
+    }
+    let phase = crate::world::DiskPhase::Terminating;
+    let disk = crate::world::Disk { phase, cluster: OWN + 1, ..crate::world::Disk::empty() };
+    world.members.get_mut(&0).unwrap().volume = Some(disk);
+    assert_eq!(plan(&world.observe(), &world.policy).action, None);
+    world.update();
+    let action = plan(&world.observe(), &world.policy).action;
+    assert_eq!(action.map(|action| action.name()), Some("EnsureVolume"));
 }

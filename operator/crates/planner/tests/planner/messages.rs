@@ -275,3 +275,28 @@ fn a_paused_cluster_is_available_while_its_members_have_a_quorum() {
         assert_eq!(available(&observed), (status, reason, message));
     }
 }
+
+#[test]
+fn of_two_stores_the_message_names_the_earlier_one_and_the_way_back_to_it() {
+    let world = World::healthy(4);
+    let mut observed = world.observe();
+    for member in &mut observed.members {
+        member.seed = member.number == 3;
+        if let planner::Probe::Answered(answer) = &mut member.probe
+            && member.number < 3
+        {
+            answer.cluster_id = planner::ClusterId(0xa);
+        }
+    }
+    let plan = planner::plan(&observed, &world.policy);
+    assert_eq!(plan.action, None);
+    let mismatch = plan.waiting.iter().find(|wait| wait.reason() == "ClusterIDMismatch");
+    let message = mismatch.unwrap().message(&observed);
+    for part in [
+        "the earlier data is on x-0, x-1 and x-2",
+        "a new store was started on x-3",
+        "`kubectl label pvc data-x-3 quorate.dev/released=true`",
+    ] {
+        assert!(message.contains(part), "{message}");
+    }
+}

@@ -216,6 +216,10 @@ impl Search {
         edit("edit: deletion of the cluster".to_owned(), &|world| {
             world.desired.deletion_requested = true;
         });
+        edit("edit: deletion that orphans".to_owned(), &|world| {
+            world.desired.deletion_requested = true;
+            world.desired.orphans = true;
+        });
         edit("edit: paused".to_owned(), &|world| world.desired.paused = true);
     }
 }
@@ -652,6 +656,27 @@ fn the_plan_never_loses_the_quorum_while_bootstrapping_three() {
 #[test]
 fn the_volumes_of_deleted_clusters_are_not_mixed() {
     search_all(&Search::of(1, 1, 3), vec![after_two_clusters()]);
+}
+
+/// A release that is installed again, and a namespace that is restored without its members.
+#[test]
+fn no_empty_cluster_hides_kept_volumes_or_pods() {
+    for has_pod in [false, true] {
+        let mut world = World::new(1);
+        world.keep(0, RetainedClaim { released: false, written: true, cluster: 1 });
+        world.kept_pods.extend(has_pod.then_some(0));
+        search_separately(1, &world);
+    }
+}
+
+#[test]
+fn claims_that_were_created_again_are_used_and_not_deleted() {
+    let mut world = World::healthy(3);
+    world.desired.retention = Retention::Delete;
+    for number in 0..3 {
+        world.recreate_claim(number);
+    }
+    search_all(&Search::of(0, 1, 3), vec![world]);
 }
 
 fn after_two_clusters() -> World {

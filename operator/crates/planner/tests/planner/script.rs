@@ -96,7 +96,7 @@ fn the_check_rejects_a_bootstrap_while_members_or_volumes_exist() {
     let kept = RetainedClaim { released: false, written: other.is_some(), cluster: OWN };
     world.kept.insert(1, kept);
     let violation = first_pod(&world).unwrap_err();
-    assert_eq!(violation.invariant, "a cluster is not bootstrapped while newer volumes exist");
+    assert_eq!(violation.invariant, "a cluster is not bootstrapped while volumes with data exist");
 }
 
 /// In docs/reference/planner-traces.md, `<!-- steps: scale/from_three_to_five -->` stands before a
@@ -188,6 +188,7 @@ fn requires_attention() -> Vec<WaitingOn> {
     vec![
         WaitingOn::MigrationBlocked { why: String::new() },
         WaitingOn::HandedOver,
+        WaitingOn::ExistingData(planner::ExistingData::Late { members: vec![member()] }),
         WaitingOn::ClusterIdMismatch { member: None, found: ClusterId(1), recorded: ClusterId(2) },
         WaitingOn::UnknownMember { id: MemberId(1), name: member(), peer_urls: Vec::new() },
         WaitingOn::QuorumLost { voters: 3, answering: 1, needed: 2, survivors: Vec::new() },
@@ -461,6 +462,32 @@ impl Scenario {
                 };
                 world.keep(target(), kept);
             }
+            "kept-pod" => {
+                world.kept_pods.insert(target());
+            }
+            "kept-pod-deleted" => {
+                world.kept_pods.remove(&target());
+            }
+            "lose-kept" => {
+                world.kept.remove(&target());
+            }
+            "kept-returns" => {
+                let kept = RetainedClaim { released: false, written: true, cluster: 1 };
+                world.kept.insert(target(), kept);
+            }
+            "release" => {
+                let kept = RetainedClaim { released: true, ..world.kept[&target()] };
+                world.keep(target(), kept);
+            }
+            "restored" => world.origin.is_restored = true,
+            "written-in" => world.origin.other_namespace = Some(first.to_owned()),
+            // The first member of a restore gets a membership of its own.
+            "forget-membership" => world.config.clear(),
+            "recreate-claim" => world.recreate_claim(target()),
+            "accept-claim" => {
+                let disk = world.members.get_mut(&target()).and_then(|m| m.volume.as_mut());
+                disk.unwrap().recreated = false;
+            }
             "forget-record" => {
                 world.recorded =
                     planner::Recorded { member_number_next: 0, ..planner::Recorded::default() };
@@ -723,6 +750,8 @@ fn spec(world: &mut World, words: &[&str]) {
             "expansion" if value == "replace" => desired.storage.expansion = Expansion::Replace,
             "ephemeral" => desired.storage.ephemeral = true,
             "adopt" => desired.adopt = true,
+            "restore" => desired.restores = true,
+            "orphan" => desired.orphans = true,
             other => panic!("unknown field {other}"),
         }
     }

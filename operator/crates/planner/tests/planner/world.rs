@@ -7,9 +7,9 @@ use std::hash::{Hash, Hasher};
 
 use planner::{
     Action, Alarm, AlarmKind, Answer, Budget, ClusterId, ClusterMember, DesiredState, Expansion,
-    FailedAction, Growth, KeptVolume, MemberId, MemberObject, Membership, Observed, OperationKind,
-    Pending, Pod, PodFacts, PodPhase, Policy, Probe, Recorded, Remedy, Retention, Role, Start,
-    Storage, Version, Volume, VolumeFacts, VolumePhase, VolumeSize,
+    FailedAction, Growth, KeptPod, KeptVolume, MemberId, MemberObject, Membership, Observed,
+    OperationKind, Origin, Pending, Pod, PodFacts, PodPhase, Policy, Probe, Recorded, Remedy,
+    Retention, Role, Start, Storage, Version, Volume, VolumeFacts, VolumePhase, VolumeSize,
 };
 
 use crate::migration::{ETCD, Moving};
@@ -30,6 +30,9 @@ pub(crate) struct World {
     pub recorded: Recorded,
     pub members: BTreeMap<u64, Member>,
     pub kept: BTreeMap<u64, RetainedClaim>,
+    /// Pods without a member object. Their processes are modelled once they have one.
+    pub kept_pods: BTreeSet<u64>,
+    pub origin: Origin,
     /// The raft configuration; empty before the cluster is bootstrapped.
     pub config: BTreeMap<u64, Peer>,
     pub leader: Option<u64>,
@@ -181,6 +184,8 @@ pub(crate) struct Disk {
     pub size: VolumeSize,
     pub class: u8,
     pub released: bool,
+    /// Its claim was created again, and the member has not answered since.
+    pub recreated: bool,
     /// The cluster that the data belong to.
     pub cluster: u8,
 }
@@ -284,6 +289,7 @@ impl World {
                 revision: "r1".to_owned(),
                 paused: false,
                 deletion_requested: false,
+                orphans: false,
                 deletion_protection: false,
                 retention: Retention::Retain,
                 storage: Storage {
@@ -292,6 +298,7 @@ impl World {
                     ephemeral: false,
                 },
                 adopt: false,
+                restores: false,
                 recover: None,
                 recover_malformed: None,
             },
@@ -299,6 +306,8 @@ impl World {
             recorded: Recorded::default(),
             members: BTreeMap::new(),
             kept: BTreeMap::new(),
+            kept_pods: BTreeSet::new(),
+            origin: Origin::default(),
             config: BTreeMap::new(),
             leader: None,
             quorum_since: None,
@@ -539,6 +548,9 @@ impl World {
             if let Some(peer) = peer.filter(|_| leads && (self.cut_off.is_none() || begins)) {
                 member.last_role = Some(peer.role);
             }
+            if let Some(disk) = member.volume.as_mut().filter(|_| up && self.cut_off.is_none()) {
+                disk.recreated = false;
+            }
             if up && peer.is_some() {
                 member.last_version = version.max(member.last_version);
             }
@@ -581,11 +593,19 @@ impl World {
                         member: name(*number),
                         number: *number,
                         uid: format!("claim-{number}"),
+                        labelled: true,
                         released: kept.released,
                         cluster_uid: cluster_uid(kept.cluster),
                     })
                     .collect()
             }),
+            kept_pods: Some(
+                self.kept_pods
+                    .iter()
+                    .map(|&number| KeptPod { member: name(number), number, labelled_voter: true })
+                    .collect(),
+            ),
+            origin: self.origin.clone(),
             membership: self.membership(),
             quorum_since_ms: self.quorum_since,
             budget: self.budget.map_or(Budget::Absent, Budget::Present),
@@ -641,6 +661,12 @@ impl World {
                     .then(|| "logs".to_owned()),
             }),
         };
+        let kind = self.recorded.operation.as_ref().map(|operation| &operation.kind);
+        let is_on_trial = member.pod.is_some()
+            || matches!(
+                kind,
+                Some(OperationKind::Adopt { .. } | OperationKind::RecoverQuorum { .. })
+            );
         let volume = match &member.volume {
             _ if self.desired.storage.ephemeral => {
                 let started = self.config.get(&number).is_some_and(|peer| peer.started);
@@ -650,7 +676,9 @@ impl World {
             None => Volume::Absent,
             Some(disk) => Volume::Present(VolumeFacts {
                 uid: format!("claim-{number}"),
+                recreated: disk.recreated,
                 phase: match disk.phase {
+                    DiskPhase::Bound if disk.recreated && !is_on_trial => VolumePhase::Lost,
                     DiskPhase::Bound | DiskPhase::Cordoned | DiskPhase::Unmountable => {
                         VolumePhase::Bound
                     }
@@ -808,6 +836,9 @@ impl World {
 
     fn apply(&mut self, action: &Action) -> Result<(), String> {
         let harm = |text: &str| Err(format!("{action}: {text}"));
+        if self.desired.orphans && action.is_removal() {
+            return harm("an orphaned object is deleted");
+        }
         if let Some(result) = self.apply_to_migration(action) {
             return result;
         }
@@ -845,7 +876,8 @@ impl World {
                 let now = self.now;
                 let kept = self.kept.remove(number);
                 let other = |disk: Disk| kept.is_some_and(|kept| kept.cluster != disk.cluster);
-                if self.members.values().filter_map(|m| m.volume).any(other) {
+                let is_listed = self.leader.is_some() && self.config.contains_key(number);
+                if !is_listed && self.members.values().filter_map(|m| m.volume).any(other) {
                     return harm("members use the volumes of two clusters");
                 }
                 let member = self
@@ -861,6 +893,16 @@ impl World {
                         ..Disk::empty()
                     });
                     member.caught_up = kept.written;
+                }
+                if self.kept_pods.remove(number) {
+                    member.pod = Some(PodState {
+                        revision: revision.clone(),
+                        start: Start::Existing,
+                        initial: None,
+                        labelled: true,
+                        labelled_voter: true,
+                        phase: Phase::Running,
+                    });
                 }
             }
             Action::EnsureVolume { name } => {
@@ -913,10 +955,14 @@ impl World {
                 if self.member(name).volume.is_some_and(|disk| disk.cluster != OWN) {
                     return harm("the data of another cluster is deleted");
                 }
+                if self.member(name).volume.is_some_and(|disk| disk.recreated) {
+                    return harm("a restored claim is deleted");
+                }
                 self.member(name).volume = None;
             }
             Action::ReleaseVolume { name, .. } => {
-                if self.config.contains_key(&number(name)) {
+                let has_served = self.member(name).last_role.is_some();
+                if self.config.contains_key(&number(name)) && has_served {
                     return harm("the data of a member is released");
                 }
                 if let Some(disk) = &mut self.member(name).volume {
@@ -994,7 +1040,7 @@ impl World {
                 self.alarms.remove(&(number, *kind));
             }
             Action::ReleaseCluster => {
-                if !self.members.is_empty() {
+                if !self.members.is_empty() && !self.desired.orphans {
                     return harm("member objects are left");
                 }
                 self.recorded = Recorded::default();
@@ -1053,6 +1099,11 @@ impl World {
         joins: bool,
     ) -> Result<(), String> {
         let harm = |text: &str| Err(format!("{action}: {text}"));
+        let has_data = self.kept.values().any(|kept| kept.written && !kept.released);
+        if start == Start::New && (has_data && !self.desired.restores || !self.kept_pods.is_empty())
+        {
+            return harm("an empty cluster hides existing data");
+        }
         let begun = !self.config.is_empty();
         let others_up = self.members.keys().any(|other| *other != number(name) && self.up(*other));
         let initial = joins.then(|| self.config.keys().copied().collect());
@@ -1286,6 +1337,17 @@ impl World {
         self.update();
     }
 
+    /// Deletes a member's Pod and claim, and creates the claim again with its data.
+    pub(crate) fn recreate_claim(&mut self, number: u64) {
+        if let Some(member) = self.members.get_mut(&number)
+            && let Some(disk) = &mut member.volume
+        {
+            member.pod = None;
+            disk.recreated = true;
+        }
+        self.update();
+    }
+
     /// Adds a volume that a member of a deleted cluster has left. The volumes of the last cluster
     /// contain its membership.
     pub(crate) fn keep(&mut self, number: u64, kept: RetainedClaim) {
@@ -1510,7 +1572,7 @@ impl World {
             salt.hash(&mut hasher);
             self.members.hash(&mut hasher);
             self.config.hash(&mut hasher);
-            self.kept.hash(&mut hasher);
+            (&self.kept, &self.kept_pods, self.desired.orphans).hash(&mut hasher);
             (self.leader, &self.alarms, self.budget).hash(&mut hasher);
             self.quorum_since.hash(&mut hasher);
             (self.desired.replicas, &self.desired.revision).hash(&mut hasher);
@@ -1662,6 +1724,7 @@ impl Member {
 impl Disk {
     pub(crate) fn empty() -> Disk {
         Disk {
+            recreated: false,
             phase: DiskPhase::Bound,
             written: false,
             damaged: false,
