@@ -123,7 +123,8 @@ fn claims_that_were_created_again_are_accepted() {
     cluster.scale(3);
     let advice = |object: &Value| {
         let mut waiting = object["status"]["waiting"].as_array()?.iter();
-        let wait = waiting.find(|wait| wait["member"] == "q-2")?;
+        let wait = waiting
+            .find(|wait| wait["member"] == "q-2" && wait["reason"] == "MemberCannotStart")?;
         Some(wait["message"].as_str()?.split_once("`kubectl ")?.1.replace(['`', '\''], ""))
     };
     let object = cluster.until("a quorum without q-2, and a command for it", STEP, |object| {
