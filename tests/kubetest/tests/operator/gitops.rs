@@ -58,7 +58,9 @@ fn the_commands_of_the_gitops_page_work() {
 
     let mut again = spec(1);
     again["storage"]["retention"] = json!("Delete");
+    // As the cluster whose volume it continues with.
     again["tls"] = json!({"enabled": true});
+    again["storage"]["size"] = json!("8Gi");
     cluster.apply(&again);
     cluster.until_ready(1, STEP);
     operator.kill();
