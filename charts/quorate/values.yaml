@@ -43,7 +43,7 @@ auth:
 # Allows only the members to connect to the port on which they replicate, 2380. The network plugin must support NetworkPolicies.
 networkPolicy:
   enabled: true
-  # Clients that may connect to the ports for clients and metrics, as a list of NetworkPolicyPeers. By default all clients, even if other NetworkPolicies restrict them.
+  # Clients that may connect to the ports for clients and metrics, as a list of NetworkPolicyPeers. By default those that your own NetworkPolicies allow, or without such policies the Pods of the namespace; see docs/kubernetes/networking.md.
   # clients: []
 
 # Blocks the deletion of the cluster, and so `helm uninstall`, until this is false.

@@ -2,6 +2,7 @@
 //! is recorded in its status, and the plan.
 
 pub(crate) mod accounts;
+pub(crate) mod clients;
 pub(crate) mod memory;
 pub(crate) mod migration;
 pub(crate) mod objects;

@@ -22,6 +22,7 @@ use self::auth_cache::{AuthCache, LoginCache};
 use self::certificate_cache::Certificates;
 use self::token_key_cache::TokenKeyCache;
 use self::turns::{Turn, Turns};
+use crate::cluster::clients::Clients;
 use crate::cluster::memory::Memory;
 use crate::cluster::objects::Nodes;
 use crate::error::NetworkPolicyFailure;
@@ -135,10 +136,7 @@ pub(crate) struct ClusterCache {
     status_turn: Turn,
     /// the Services' manifests, and the resource versions of the applied objects
     pub services: Option<(String, Vec<Option<String>>)>,
-    /// whether the NetworkPolicy is enabled, its manifest, and when it is applied again
-    pub network_policy: Option<(bool, NetworkPolicy, Instant)>,
-    /// why the NetworkPolicy could not be applied the last time
-    pub network_policy_failure: Option<NetworkPolicyFailure>,
+    pub network_policy: Option<PolicyAttempt>,
     /// for a cluster with TLS
     pub certificates: Option<Certificates>,
     pub auth: AuthCache,
@@ -149,6 +147,15 @@ pub(crate) struct ClusterCache {
     pub nodes: HashMap<String, (Nodes, Instant)>,
     /// why a Pod does not start, by UID of the Pod, and when that was read
     pub warnings: HashMap<String, (Option<String>, Instant)>,
+}
+
+/// The last attempt to apply or delete the NetworkPolicy.
+pub(crate) struct PolicyAttempt {
+    pub cluster_uid: Option<String>,
+    /// `None`: they could not be decided, so nothing was sent
+    pub wanted: Option<(Clients, NetworkPolicy)>,
+    pub failure: Option<NetworkPolicyFailure>,
+    pub again_at: Instant,
 }
 
 /// Limits how many objects of one namespace are reconciled at the same time: members or Pods that respond

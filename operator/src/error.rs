@@ -71,7 +71,14 @@ impl From<member_client::Error> for Error {
 pub(crate) enum NetworkPolicyFailure {
     #[error("the API server rejects the NetworkPolicy: {0}; correct spec.networkPolicy.clients")]
     Invalid(String),
-    #[error("{0}; without the NetworkPolicy of the cluster, other Pods may reach its peer port")]
+    #[error(
+        "the NetworkPolicy {0} restricts the clients of the source, and the operator does not guess who may reach \
+         its own members; list the clients in spec.networkPolicy.clients, or set [] if your policies admit them"
+    )]
+    RestrictedSource(String),
+    #[error(
+        "{0}; without its NetworkPolicy, a new cluster does not start, and a running one may be open to other Pods"
+    )]
     Other(String),
 }
 

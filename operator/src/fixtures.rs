@@ -146,6 +146,7 @@ pub(crate) fn settings() -> Settings {
         image_repository: "quorate".to_owned(),
         member_host: HostTemplate::default(),
         operator_namespace: "quorate-system".to_owned(),
+        operator_labels: BTreeMap::new(),
         migration_hosts: Vec::new(),
         cluster_domain: "cluster.local".to_owned(),
         pod_user: manifests::PodUser::default(),

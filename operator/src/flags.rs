@@ -33,6 +33,10 @@ pub struct Flags {
     /// Image of clusters that name none, without a tag
     #[arg(long, value_name = "NAME", default_value = "ghcr.io/quorate/quorate")]
     pub image_repository: String,
+    /// Labels of the operator's Pods, separated by commas, by which the NetworkPolicies of clusters
+    /// admit it [default: they admit its whole namespace]
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
+    pub own_pod_labels: Vec<(String, String)>,
     /// Where /metrics, /healthz and /readyz are served
     #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0:8080")]
     pub metrics_bind_address: SocketAddr,
@@ -86,6 +90,12 @@ pub(crate) const NAMESPACE_LEASE: &str = "quorate-operator-of-namespace";
 fn seconds(text: &str) -> Result<Duration, &'static str> {
     let number = text.trim_end_matches('s').parse();
     number.map(Duration::from_secs).map_err(|_| "expected a number of seconds")
+}
+
+fn label(text: &str) -> Result<(String, String), &'static str> {
+    let pair = text.split_once('=').filter(|(key, _)| !key.trim().is_empty());
+    let (key, value) = pair.ok_or("expected a label such as app=quorate-operator")?;
+    Ok((key.trim().to_owned(), value.trim().to_owned()))
 }
 
 impl Flags {

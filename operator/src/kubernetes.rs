@@ -5,6 +5,7 @@ pub(crate) mod caches;
 pub(crate) mod lease;
 pub(crate) mod managed_fields;
 pub(crate) mod namespaces;
+pub(crate) mod other_policies;
 pub(crate) mod ownership;
 pub(crate) mod pod_user;
 pub(crate) mod queue;

@@ -24,7 +24,7 @@ use crate::ensure::auth::login::ensure_login;
 use crate::ensure::certificates::{ensure_certificates, has_certificates, tls_status};
 use crate::ensure::claims::ensure_claims;
 use crate::ensure::finalizers::ensure_finalizers;
-use crate::ensure::network_policy::ensure_network_policy;
+use crate::ensure::network_policy::{ensure_network_policy, holds_back_first_pod};
 use crate::ensure::owners::{ensure_owners, lacks_owners};
 use crate::ensure::services::{ensure_services, has_services};
 use crate::ensure::token_key::{check_token_key, report_token_key};
@@ -38,12 +38,16 @@ use crate::observe::pod_warnings::read_pod_warnings;
 use crate::observe::poll::poll_members;
 use crate::observe::volume_nodes::read_volume_nodes;
 use crate::plan::{plan, refuse_too_many_members};
+use crate::status::clients::report_clients;
 use crate::status::cluster::cluster_status;
 use crate::status::report::{report, report_members};
 use crate::status::waiting::Refused;
 
 /// While a cluster cannot start because a certificate is missing.
 const CERTIFICATES_AGAIN: Duration = Duration::from_secs(3);
+
+/// While a cluster cannot start because its NetworkPolicy is not in place.
+const NETWORK_POLICY_AGAIN: Duration = Duration::from_secs(3);
 
 /// Reconciles one cluster, and returns when to do so again. `objects` are from the caches.
 pub(crate) async fn reconcile(
@@ -92,7 +96,7 @@ pub(crate) async fn reconcile(
         owners => errors.owners = owners.err(),
     }
     if may_change(cluster) {
-        errors.network_policy = ensure_network_policy(scope, &current).await.map(Error::from);
+        errors.network_policy = ensure_network_policy(scope, &current).await.err();
         let services = ensure_services(scope, &current);
         errors.services = within("applying the services", services).await.err();
     }
@@ -134,6 +138,7 @@ pub(crate) async fn report_and_execute(
     let mut new = cluster_status(current, refused.as_ref(), template);
     new.tls = tls_status(scope);
     report_token_key(scope, current, &mut new);
+    report_clients(scope, current, &mut new);
 
     let stopped = write_error.filter(|_| !members_can_run(scope, &current.objects));
     let recorded = stopped.is_none() && record_action(&mut new, current);
@@ -151,6 +156,7 @@ pub(crate) async fn report_and_execute(
         Some(Error::Certificates(_) | Error::CertificatesPending(_)) => {
             Ok(Action::poll(CERTIFICATES_AGAIN, AT_REST))
         }
+        Some(Error::NetworkPolicy(_)) => Ok(Action::poll(NETWORK_POLICY_AGAIN, AT_REST)),
         Some(error) => Err(error),
     };
     // After the action, which matters more if the operator is killed here.
@@ -159,9 +165,11 @@ pub(crate) async fn report_and_execute(
 }
 
 /// Without Services the members would not find each other, and without certificates they would not
-/// start. If these only differ from what they should be, the action is executed.
+/// start. Without the NetworkPolicy a new cluster would be open to all Pods. If these only differ from what they should be, the action is executed.
 fn members_can_run(scope: &Scope<'_>, objects: &ClusterObjects) -> bool {
-    (!objects.needs_certificates() || has_certificates(scope)) && has_services(scope, objects)
+    (!objects.needs_certificates() || has_certificates(scope))
+        && has_services(scope, objects)
+        && !holds_back_first_pod(scope, objects)
 }
 
 #[cfg(test)]

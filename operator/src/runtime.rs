@@ -53,6 +53,7 @@ pub async fn run(flags: Flags, ended: impl Future<Output = &'static str>) -> any
         cluster_domain: flags.cluster_domain.trim_matches('.').to_owned(),
         pod_user: PodUser::default(),
         operator_namespace: config.default_namespace.clone(),
+        operator_labels: flags.own_pod_labels.iter().cloned().collect(),
     };
     let client =
         managed_fields::client_without_them(config).context("no client for the API server")?;

@@ -8,6 +8,7 @@
 //! A status is written when its meaning changes, not when a number in a message does: at rest there
 //! are no writes.
 
+pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod events;
 pub(crate) mod faults;

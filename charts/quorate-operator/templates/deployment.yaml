@@ -62,6 +62,8 @@ spec:
           env:
             - name: QUORATE_LOG
               value: {{ .Values.log.level }}
+            - name: QUORATE_OWN_POD_LABELS
+              value: {{ include "quorate-operator.selector" . | replace ": " "=" | replace "\n" "," | quote }}
             - name: POD_NAME
               valueFrom:
                 fieldRef:

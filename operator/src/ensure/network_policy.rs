@@ -1,52 +1,74 @@
-//! The NetworkPolicy of a cluster, which closes the peer port to all Pods but its members.
+//! The NetworkPolicy of a cluster, which closes the peer port to all Pods but its members, and the
+//! client port to all but its clients.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, Preconditions};
 
+use crate::cluster::clients::{Clients, awaits_first_pod, policy_of_source};
+use crate::cluster::objects::ClusterObjects;
 use crate::cluster::reconciliation::Reconciliation;
-use crate::context::Scope;
+use crate::context::{PolicyAttempt, Scope};
 use crate::error::{Error, NetworkPolicyFailure, api_error, check_owner, within};
 use crate::intervals::BACKOFF_MAX;
+use crate::kubernetes::other_policies;
 use crate::kubernetes::requests::{answer, apply};
 
-/// The policy is applied again after this time, in case that it was changed or deleted. No action
-/// depends on it, so a watch would cost more than it is worth.
+/// The policy is applied again after this time, in case that it was changed or deleted.
 const APPLY_AGAIN: Duration = Duration::from_secs(600);
 
-/// Applies or deletes the policy according to `spec.networkPolicy`. Returns the failure of the
-/// last attempt, for the status. It stops no action, because the members work without the policy.
+/// Applies or deletes the policy according to `spec.networkPolicy`.
+///
+/// # Errors
+/// The failure of the last attempt, for the status.
 pub(crate) async fn ensure_network_policy(
     scope: &Scope<'_>,
     current: &Reconciliation,
-) -> Option<NetworkPolicyFailure> {
-    let cluster = &current.objects.cluster;
-    let enabled = cluster.spec.network_policy.enabled;
-    let policy = manifests::network_policy(cluster, &scope.context.settings);
-    let is_current = scope.with_cache(|cache| {
-        // A user who repairs a cluster without a quorum may have changed the policy on purpose.
-        let stays = current.observed.membership.is_none() && cache.network_policy_failure.is_none();
-        let known = cache.network_policy.as_ref();
-        known.is_some_and(|(was_enabled, was, until)| {
-            (*was_enabled, was) == (enabled, &policy) && (stays || Instant::now() < *until)
-        })
+) -> Result<(), Error> {
+    let objects = &current.objects;
+    let is_new = awaits_first_pod(objects);
+    // The first Pod depends on the policy, so no cache decides then.
+    let starts = is_new && matches!(current.plan.action, Some(planner::Action::EnsurePod { .. }));
+    let wanted = decide(scope, objects, starts).await.map(|clients| {
+        let settings = &scope.context.settings;
+        let policy = manifests::network_policy(&objects.cluster, clients.by_default(), settings);
+        (clients, policy)
     });
-    if is_current {
-        return scope.with_cache(|cache| cache.network_policy_failure.clone());
+    let known = scope.with_cache(|cache| {
+        let last = cache.network_policy.as_ref()?;
+        let is_same = wanted.is_ok() && last.wanted.as_ref() == wanted.as_ref().ok();
+        let is_due = match last.failure {
+            // A user who repairs a cluster without a quorum may have changed the policy on purpose.
+            None => {
+                starts || current.observed.membership.is_some() && Instant::now() >= last.again_at
+            }
+            // A new cluster waits for the policy.
+            Some(_) => is_new || Instant::now() >= last.again_at,
+        };
+        (is_same && !is_due).then(|| last.failure.clone())
+    });
+    if let Some(failure) = known {
+        return failure.map_or(Ok(()), |failure| Err(failure.into()));
     }
-    let work = async {
-        if enabled {
-            apply_network_policy(scope, policy.clone()).await
-        } else {
-            delete_network_policy(scope, &policy).await
+    let (wanted, result) = match wanted {
+        Ok((clients, policy)) => {
+            let result =
+                within("applying the NetworkPolicy", write(scope, &clients, &policy)).await;
+            (Some((clients, policy)), result)
         }
+        Err(error) => (None, Err(error)),
     };
-    let failure = match within("applying the NetworkPolicy", work).await {
+    let failure = match result {
         Ok(()) => None,
         // The next reconcile tries again.
-        Err(Error::DeletedCluster) => return None,
+        Err(Error::DeletedCluster) => {
+            scope.with_cache(|cache| cache.network_policy = None);
+            return Err(Error::DeletedCluster);
+        }
+        Err(Error::NetworkPolicy(failure)) => Some(failure),
         Err(Error::Api { source, .. }) if names_invalid_rule(&source) => {
             Some(NetworkPolicyFailure::Invalid(answer(&source)))
         }
@@ -56,11 +78,58 @@ pub(crate) async fn ensure_network_policy(
         tracing::warn!(cluster = %scope.key, %error, "cannot update the NetworkPolicy");
         BACKOFF_MAX
     });
-    scope.with_cache(|cache| {
-        cache.network_policy = Some((enabled, policy, Instant::now() + apply_again));
-        cache.network_policy_failure.clone_from(&failure);
+    let attempt = PolicyAttempt {
+        cluster_uid: objects.cluster.uid(),
+        wanted,
+        failure: failure.clone(),
+        again_at: Instant::now() + apply_again,
+    };
+    scope.with_cache(|cache| cache.network_policy = Some(attempt));
+    failure.map_or(Ok(()), |failure| Err(failure.into()))
+}
+
+/// Whether the cluster must not start, because its policy is not in place. A cluster that has run
+/// does not wait for it: its clients need the members.
+pub(crate) fn holds_back_first_pod(scope: &Scope<'_>, objects: &ClusterObjects) -> bool {
+    let is_applied = scope.with_cache(|cache| {
+        cache.network_policy.as_ref().is_some_and(|last| last.failure.is_none())
     });
-    failure
+    objects.cluster.spec.network_policy.enabled && !is_applied && awaits_first_pod(objects)
+}
+
+async fn decide(
+    scope: &Scope<'_>,
+    objects: &ClusterObjects,
+    reads_again: bool,
+) -> Result<Clients, Error> {
+    if let Some(clients) = Clients::of_cluster(&objects.cluster) {
+        return Ok(clients);
+    }
+    let cached = scope.context.caches.other_policies.of(scope.namespace());
+    let mut others: Vec<Arc<NetworkPolicy>> = match cached.filter(|_| !reads_again) {
+        Some(cached) => cached,
+        None => {
+            let list = async {
+                let list = other_policies::list(scope.api()).await;
+                list.map_err(api_error("list the NetworkPolicies"))
+            };
+            within("listing the NetworkPolicies", list).await?
+        }
+    };
+    // The cluster's own policy may have lost its labels.
+    others.retain(|policy| policy.name_any() != scope.key.name);
+    match policy_of_source(objects, &others) {
+        Some(name) => Err(NetworkPolicyFailure::RestrictedSource(name).into()),
+        None => Ok(Clients::next_to(objects, &others)),
+    }
+}
+
+async fn write(scope: &Scope<'_>, clients: &Clients, policy: &NetworkPolicy) -> Result<(), Error> {
+    if *clients == Clients::Disabled {
+        delete_network_policy(scope, policy).await
+    } else {
+        apply_network_policy(scope, policy.clone()).await
+    }
 }
 
 async fn apply_network_policy(scope: &Scope<'_>, mut policy: NetworkPolicy) -> Result<(), Error> {
@@ -118,8 +187,6 @@ fn names_invalid_rule(error: &kube::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use parking_lot::Mutex;
     use serde_json::{Value, json};
 
@@ -147,7 +214,7 @@ mod tests {
             cluster.spec.network_policy = crd::NetworkPolicy { enabled, clients };
             current.objects.cluster = cluster.into();
             for _ in 0..2 {
-                ensure_network_policy(&scope, &current).await;
+                ensure_network_policy(&scope, &current).await.expect("it is written");
             }
             let lines = requests.take_lines();
             assert_eq!(lines, ["GET networkpolicies/a", expected]);
@@ -163,11 +230,10 @@ mod tests {
         let healthy = fixture.plan(fixture.responses(), 0);
         let lost = fixture.plan(MemberResponses::default(), 0);
         for (current, is_applied) in [(&healthy, true), (&lost, false), (&healthy, true)] {
-            ensure_network_policy(&scope, current).await;
+            ensure_network_policy(&scope, current).await.expect("it is applied");
             assert_eq!(!requests.take().is_empty(), is_applied);
             scope.with_cache(|cache| {
-                let (_, _, until) = cache.network_policy.as_mut().expect("it was applied");
-                *until = Instant::now();
+                cache.network_policy.as_mut().expect("it was applied").again_at = Instant::now();
             });
         }
     }
@@ -183,14 +249,14 @@ mod tests {
         let context = context(client);
         let scope = scope(&context);
         let mut current = Fixture::settled().plan(MemberResponses::default(), 0);
-        ensure_network_policy(&scope, &current).await;
+        ensure_network_policy(&scope, &current).await.expect("it is applied");
         let applied = requests.take().pop().expect("the policy is applied");
         *stored.lock() = Some(applied.body);
         Arc::make_mut(&mut current.objects.cluster).metadata.uid = Some("new".to_owned());
-        ensure_network_policy(&scope, &current).await;
+        ensure_network_policy(&scope, &current).await.expect_err("the former one exists");
         assert_eq!(requests.take_lines(), ["GET networkpolicies/a"]);
         *stored.lock() = None;
-        ensure_network_policy(&scope, &current).await;
+        ensure_network_policy(&scope, &current).await.expect("it is applied");
         let lines = requests.take_lines();
         assert_eq!(lines, ["GET networkpolicies/a", "PATCH networkpolicies/a"]);
     }
@@ -206,11 +272,11 @@ mod tests {
         let scope = scope(&context);
         let current = Fixture::settled().plan(MemberResponses::default(), 0);
         for _ in 0..2 {
-            ensure_network_policy(&scope, &current).await;
+            ensure_network_policy(&scope, &current).await.expect_err("the read fails");
         }
         assert_eq!(requests.take_lines(), ["GET networkpolicies/a"]);
         let until =
-            scope.with_cache(|cache| cache.network_policy.as_ref().map(|(_, _, until)| *until));
+            scope.with_cache(|cache| cache.network_policy.as_ref().map(|last| last.again_at));
         let in_a_minute = Instant::now() + Duration::from_secs(60);
         assert!(until.is_some_and(|until| until <= in_a_minute));
     }

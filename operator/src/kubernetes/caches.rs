@@ -22,6 +22,7 @@ use manifests::CLUSTER_LABEL;
 
 use super::by_cluster::{ByCluster, ClusterOf};
 use super::namespaces::Terminating;
+use super::other_policies::OtherPolicies;
 use super::unreadable::watch;
 use crate::flags::NAMESPACE_LEASE;
 
@@ -33,6 +34,7 @@ pub(crate) struct Caches {
     pub clusters: Store<QuorateCluster>,
     pub members: ByCluster<QuorateMember>,
     pub terminating: Terminating,
+    pub other_policies: OtherPolicies,
     /// with the cluster label; of their specs only the node
     pub pods: ByCluster<Pod>,
     /// with the cluster label
@@ -71,6 +73,12 @@ impl Caches {
         );
         let caches = Self {
             terminating: Terminating::watch(client, namespace, clusters.clone(), &mut triggers),
+            other_policies: OtherPolicies::watch(
+                client,
+                namespace,
+                clusters.clone(),
+                &mut triggers,
+            ),
             clusters,
             members,
             pods: follow(

@@ -11,6 +11,7 @@ use kube::Resource as _;
 use kube::runtime::events::{Event, EventType};
 use planner::{Plan, WaitingOn};
 
+use super::clients::clients_event;
 use super::waiting::REFUSED;
 use crate::cluster::objects::ClusterObjects;
 use crate::context::Scope;
@@ -85,6 +86,7 @@ pub(crate) fn new_events(
         });
     }
     events.extend(authority_event(old, new));
+    events.extend(clients_event(old, new));
     let ready =
         |status: &QuorateClusterStatus| crd::is_true(&status.conditions, ConditionType::Ready);
     if ready(new) && !ready(old) {

@@ -37,7 +37,11 @@ impl Refused {
                 needs_user: matches!(error, Error::NameConflict(_) | Error::Certificates(_)),
                 stalls: matches!(
                     error,
-                    Error::NameConflict(_) | Error::NetworkPolicy(NetworkPolicyFailure::Invalid(_))
+                    Error::NameConflict(_)
+                        | Error::NetworkPolicy(
+                            NetworkPolicyFailure::Invalid(_)
+                                | NetworkPolicyFailure::RestrictedSource(_)
+                        )
                 ),
                 ..Self::of(error)
             }),

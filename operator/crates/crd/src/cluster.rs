@@ -497,7 +497,7 @@ pub struct NetworkPolicy {
     #[serde(default = "yes")]
     pub enabled: bool,
 
-    /// Clients that may connect to the ports for clients and metrics, 2379 and 2381, in addition to the members and the operator. Default: all clients, even if another NetworkPolicy restricts them, because Kubernetes allows a connection if any policy of the Pod allows it. To restrict clients, list them here, or set an empty list and allow them in your own policies.
+    /// Clients that may connect to the ports for clients and metrics, 2379 and 2381, in addition to the members, backups and the namespace of the operator. Default: if another NetworkPolicy selects the members, only those that it allows; otherwise the Pods of this namespace, or all clients if the Service is external. The condition ClientsRestricted reports what applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub clients: Option<Vec<NetworkPolicyPeer>>,

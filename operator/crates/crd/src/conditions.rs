@@ -43,6 +43,8 @@ names! {
         VersionCurrent,
         /// The PodDisruptionBudget allows the eviction of a voter.
         Evictable,
+        /// The NetworkPolicy of the cluster admits only some clients.
+        ClientsRestricted,
         /// Only present while true: the cluster does not match its spec yet.
         Reconciling,
         /// Only present while true: a user has to act.
@@ -231,8 +233,22 @@ names! {
         NoTolerance,
         /// The policy allows evictions although no voter may be lost.
         EvictionAllowed,
-        /// The spec disables the PodDisruptionBudget.
+        /// The spec disables the PodDisruptionBudget or the NetworkPolicy.
         Disabled,
+        /// The NetworkPolicy admits the clients in `spec.networkPolicy.clients`.
+        ClientsListed,
+        /// The NetworkPolicy admits the clients in the namespace of the cluster.
+        OwnNamespace,
+        /// Other NetworkPolicies select the members, and decide on their clients.
+        OtherPolicies,
+        /// The NetworkPolicy admits all clients, because the Service is external.
+        ExternalService,
+        /// The NetworkPolicy admits all clients, as the source of the migration did.
+        OpenAsSource,
+        /// The NetworkPolicy admits all clients, as it did before an upgrade of the operator.
+        KeptOpen,
+        /// The NetworkPolicy could not be applied, or the cluster is paused.
+        PolicyNotApplied,
         /// A member's database has reached the quota.
         NoSpace,
         /// A member's data differs from that of the other members.

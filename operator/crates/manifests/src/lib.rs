@@ -51,7 +51,7 @@ pub use budget::budget;
 pub use host::{Error, Host, HostTemplate};
 pub use member::member_object;
 pub use names::*;
-pub use network_policy::network_policy;
+pub use network_policy::{DefaultClients, network_policy};
 pub use owner::{owned_by_cluster, owned_by_member};
 pub use pod::{Begin, READINESS_PATH, Settings, identifies_by_certificate, pod, shared_arguments};
 pub use revision::{revision, template};

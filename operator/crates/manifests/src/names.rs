@@ -67,7 +67,7 @@ pub const SPEC_LABELS_ANNOTATION: &str = "quorate.dev/spec-labels";
 pub const SPEC_ANNOTATIONS_ANNOTATION: &str = "quorate.dev/spec-annotations";
 
 /// Value of `app.kubernetes.io/managed-by`.
-pub(crate) const MANAGED_BY: &str = "quorate-operator";
+pub const MANAGED_BY: &str = "quorate-operator";
 
 /// `<cluster>-<number>`: the name of the member, its object, its Pod and its host.
 pub fn member_name(cluster: &str, number: u64) -> String {

@@ -16,26 +16,64 @@ use crate::names::{
 };
 use crate::owner::owned_by_cluster;
 
+/// The clients that the policy admits if the spec lists none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DefaultClients {
+    /// Only the members, the operator and backups; other policies decide on the rest.
+    Nobody,
+    /// Also the Pods of the namespace. All Pods may read the metrics.
+    Namespace,
+    All,
+}
+
 /// Allows only the members of the cluster to connect to its peer port. Without TLS, any other client
 /// could send raft messages, and thereby change the data.
 ///
 /// If a policy selects a Pod, Kubernetes rejects every connection to it that no policy allows. So this
-/// one must also allow the other ports, for the clients in `spec.networkPolicy.clients`. It always
-/// allows the operator and the Pods of backups, which use the client port.
-pub fn network_policy(cluster: &QuorateCluster, settings: &Settings) -> NetworkPolicy {
+/// one must also allow the other ports, for the clients in `spec.networkPolicy.clients`, or else for
+/// `default`. It always allows the operator and the Pods of backups, which use the client port.
+pub fn network_policy(
+    cluster: &QuorateCluster,
+    default: DefaultClients,
+    settings: &Settings,
+) -> NetworkPolicy {
     let name = cluster.name_any();
     let selected =
         LabelSelector { match_labels: Some(selector(&name)), ..LabelSelector::default() };
     let members =
         NetworkPolicyPeer { pod_selector: Some(selected.clone()), ..NetworkPolicyPeer::default() };
-    let clients = cluster.spec.network_policy.clients.as_ref();
+    let listed = cluster.spec.network_policy.clients.as_ref();
     // Kubernetes would allow all clients if the list were empty, but it always has the members.
-    let clients = clients.map(|clients| {
-        let mut allowed = vec![members.clone(), namespace(&settings.operator_namespace)];
-        allowed.extend(clients.iter().cloned());
-        allowed.push(backups_of(&name));
-        allowed
-    });
+    let with = |operator, clients: &[NetworkPolicyPeer]| {
+        Some([&[members.clone(), operator][..], clients, &[backups_of(&name)][..]].concat())
+    };
+    let clients = match (listed, default) {
+        (Some(listed), _) => with(namespace(&settings.operator_namespace), listed),
+        (None, DefaultClients::Nobody) => with(operator(settings), &[]),
+        (None, DefaultClients::Namespace) => with(operator(settings), &[own_namespace()]),
+        (None, DefaultClients::All) => None,
+    };
+    let mut ingress = vec![
+        NetworkPolicyIngressRule {
+            from: Some([members].into_iter().chain(etcd_peers(cluster)).collect()),
+            ports: Some(vec![port(PEER_PORT)]),
+        },
+        NetworkPolicyIngressRule {
+            from: clients,
+            ports: Some(vec![port(CLIENT_PORT), port(METRICS_PORT)]),
+        },
+    ];
+    if listed.is_none() && default == DefaultClients::Namespace {
+        // Prometheus has a namespace of its own, and this port gives no access to the data.
+        let all_pods = NetworkPolicyPeer {
+            namespace_selector: Some(LabelSelector::default()),
+            ..NetworkPolicyPeer::default()
+        };
+        ingress.push(NetworkPolicyIngressRule {
+            from: Some(vec![all_pods]),
+            ports: Some(vec![port(METRICS_PORT)]),
+        });
+    }
     NetworkPolicy {
         metadata: ObjectMeta {
             name: Some(network_policy_name(&name)),
@@ -47,16 +85,7 @@ pub fn network_policy(cluster: &QuorateCluster, settings: &Settings) -> NetworkP
         spec: Some(NetworkPolicySpec {
             pod_selector: Some(selected),
             policy_types: Some(vec!["Ingress".to_owned()]),
-            ingress: Some(vec![
-                NetworkPolicyIngressRule {
-                    from: Some([members].into_iter().chain(etcd_peers(cluster)).collect()),
-                    ports: Some(vec![port(PEER_PORT)]),
-                },
-                NetworkPolicyIngressRule {
-                    from: clients,
-                    ports: Some(vec![port(CLIENT_PORT), port(METRICS_PORT)]),
-                },
-            ]),
+            ingress: Some(ingress),
             ..NetworkPolicySpec::default()
         }),
     }
@@ -67,10 +96,7 @@ fn etcd_peers(cluster: &QuorateCluster) -> Vec<NetworkPolicyPeer> {
     let migration = cluster.spec.migration.as_ref();
     match migration.filter(|_| cluster.is_mixed()) {
         None => Vec::new(),
-        Some(migration) if migration.peers.is_empty() => vec![NetworkPolicyPeer {
-            pod_selector: Some(LabelSelector::default()),
-            ..NetworkPolicyPeer::default()
-        }],
+        Some(migration) if migration.peers.is_empty() => vec![own_namespace()],
         Some(migration) => migration.peers.clone(),
     }
 }
@@ -85,7 +111,22 @@ fn backups_of(cluster: &str) -> NetworkPolicyPeer {
     }
 }
 
-/// All Pods of a namespace. The labels of the operator's Pods depend on how it was installed.
+fn own_namespace() -> NetworkPolicyPeer {
+    NetworkPolicyPeer {
+        pod_selector: Some(LabelSelector::default()),
+        ..NetworkPolicyPeer::default()
+    }
+}
+
+/// The operator may share its namespace with applications, or with the cluster.
+fn operator(settings: &Settings) -> NetworkPolicyPeer {
+    let labels = &settings.operator_labels;
+    let pod_selector = (!labels.is_empty())
+        .then(|| LabelSelector { match_labels: Some(labels.clone()), ..LabelSelector::default() });
+    NetworkPolicyPeer { pod_selector, ..namespace(&settings.operator_namespace) }
+}
+
+/// All Pods of a namespace.
 fn namespace(name: &str) -> NetworkPolicyPeer {
     let label = ("kubernetes.io/metadata.name".to_owned(), name.to_owned());
     NetworkPolicyPeer {

@@ -89,6 +89,8 @@ pub struct Settings {
     pub member_host: HostTemplate,
     /// The namespace of the operator's Pods.
     pub operator_namespace: String,
+    /// Labels that select the operator's Pods there; empty if they are not known.
+    pub operator_labels: BTreeMap<String, String>,
     /// Patterns for the hosts of etcd outside the namespace of a cluster that a migration may have.
     pub migration_hosts: Vec<String>,
     /// The DNS domain of the Kubernetes cluster, such as `cluster.local`.

@@ -141,8 +141,8 @@ pub const GRANTS: &[Grant] = &[
         scope: Scope::Watched,
         group: "networking.k8s.io",
         resources: &["networkpolicies"],
-        verbs: &["get", "create", "patch", "delete"],
-        why: "close the peer port to all Pods but the members",
+        verbs: &["get", "list", "watch", "create", "patch", "delete"],
+        why: "close the peer port to all Pods but the members, without overriding other policies",
     },
     Grant {
         scope: Scope::Watched,

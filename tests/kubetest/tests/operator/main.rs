@@ -47,6 +47,7 @@ mod messages;
 mod migration;
 mod monitoring;
 mod namespaces;
+mod network_policy;
 mod nodes;
 mod openshift;
 mod operator;

@@ -78,6 +78,7 @@ mod tests {
             image_repository: String::new(),
             member_host: HostTemplate::parse("{loopback}").unwrap(),
             operator_namespace: String::new(),
+            operator_labels: Default::default(),
             migration_hosts: Vec::new(),
             cluster_domain: "cluster.local".to_owned(),
             pod_user: PodUser::default(),

@@ -22,6 +22,8 @@ fn the_commands_of_the_networking_page_work() {
     let mut page = Page::open(world, n, "kubernetes/networking.md");
     page.install_operator_chart(n);
     cluster.until_ready(1, STEP);
+    let admitted = page.run("Default clients");
+    assert!(admitted.contains("only clients in this namespace"), "{admitted}");
     let endpoints = page.run("Ports");
     assert!(endpoints.contains(&format!("orders.{n}.svc:2379")), "{endpoints}");
 
@@ -35,7 +37,7 @@ fn the_commands_of_the_networking_page_work() {
     let states = ["Ready", "Stalled", "Available"].map(|kind| condition(&object, kind));
     assert_eq!(states, ["False", "True", "True"]);
     cluster.until_event("Refused");
-    let policy = page.run("Restrict clients");
+    let policy = page.run("Allow clients");
     assert!(policy.contains("app=shop"), "{policy}");
 
     page.run("Namespaces that deny egress");

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use testkit::{Release, eventually};
 
 use crate::cluster::{Cluster, STEP, names, spec};
+use crate::network_policy::{deny_by_default, until_clients};
 use crate::operator::{Operator, Options};
 use crate::world::{Ns, World, world};
 
@@ -78,6 +79,7 @@ fn take_over(release: Release, more: impl FnOnce(&Cluster)) {
         let ready = cluster.endpoints();
         (ready.len() == 3).then_some(()).ok_or(format!("{ready:?}"))
     });
+    deny_by_default(&cluster, "default-deny");
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     // The stored status is Ready already. A new generation shows that this operator has written it.
     cluster.patch(&json!({"membership": {"replaceFailedAfter": "11m"}}));
@@ -86,6 +88,13 @@ fn take_over(release: Release, more: impl FnOnce(&Cluster)) {
     assert_eq!(cluster.etcdctl().ok(&["get", "key"]), "key\nvalue\n");
     let restarted = operator.created_pods();
     assert!(!restarted.iter().any(|pod| cluster.members().contains(pod)), "{restarted:?}");
+    // Its clients depend on the open port, also after a list that the API server rejects.
+    cluster.until_event("KeptOpen");
+    cluster.patch(&json!({"networkPolicy": {"clients": [{"ipBlock": {"cidr": "wrong"}}]}}));
+    cluster.until_waiting("Refused", STEP);
+    cluster.patch(&json!({"networkPolicy": {"clients": null}}));
+    cluster.until_ready(3, STEP);
+    assert!(until_clients(&cluster, "KeptOpen")[0]["from"].is_null());
     more(&cluster);
     operator.assert_permissions_suffice();
     cluster.kubectl(&["delete", "quoratecluster/q", "--timeout=120s"]);
