@@ -1,6 +1,6 @@
 # The image of the operator, for container build tools:
 #
-#   docker build -f images/quorate-operator.Containerfile -t ghcr.io/quorate/quorate-operator:0.3.0 \
+#   docker build -f images/quorate-operator.Containerfile -t unpublished.invalid/quorate/quorate-operator:0.3.0 \
 #     --build-arg COMMIT=$(git rev-parse HEAD) .
 #   docker buildx build --platform linux/amd64,linux/arm64 -f images/quorate-operator.Containerfile .
 #

@@ -1,6 +1,6 @@
 # The image of a member, for container build tools:
 #
-#   docker build -f images/quorate.Containerfile -t ghcr.io/quorate/quorate:0.3.0 \
+#   docker build -f images/quorate.Containerfile -t unpublished.invalid/quorate/quorate:0.3.0 \
 #     --build-arg COMMIT=$(git rev-parse HEAD) .
 #   docker buildx build --platform linux/amd64,linux/arm64 -f images/quorate.Containerfile .
 #

@@ -1,4 +1,4 @@
-# The defaults need no change. values.schema.json lists the allowed values.
+# The defaults need no change if the nodes have the images of `make images`. values.schema.json lists the allowed values.
 
 # Global values of a parent chart. For the `condition` of a dependency, the value `enabled` is accepted too.
 global:
@@ -13,18 +13,19 @@ imagePullSecrets: []
 
 # Image of the operator.
 image:
-  # The image without a tag.
-  repository: ghcr.io/quorate/quorate-operator
+  # The image without a tag. The default is never pulled, so the nodes must have it.
+  repository: unpublished.invalid/quorate/quorate-operator
   # Defaults to the chart's appVersion.
   tag: ""
-  # When the kubelet pulls the image.
+  # When the kubelet pulls the image, if you have named a registry.
   pullPolicy: IfNotPresent
   # Names of Secrets of the release's namespace.
   pullSecrets: []
 
 memberImage:
   # Image of the members, unless a cluster sets spec.image.repository. Its tag is the cluster's spec.version.
-  repository: ghcr.io/quorate/quorate
+  # The default is never pulled, so the nodes must have it.
+  repository: unpublished.invalid/quorate/quorate
 
 # The namespaces whose clusters the operator manages; empty means all. It then has a Role in each, which must exist.
 watchNamespaces: []

@@ -30,8 +30,9 @@ pub struct Flags {
     /// DNS domain of the Kubernetes cluster, by which a migration recognizes full names of Services
     #[arg(long, value_name = "DOMAIN", default_value = "cluster.local")]
     pub cluster_domain: String,
-    /// Image of clusters that name none, without a tag
-    #[arg(long, value_name = "NAME", default_value = "ghcr.io/quorate/quorate")]
+    /// Image of clusters that name none, without a tag. The default is never pulled, so the nodes must
+    /// have it
+    #[arg(long, value_name = "NAME", default_value = "unpublished.invalid/quorate/quorate")]
     pub image_repository: String,
     /// Labels of the operator's Pods, separated by commas, by which the NetworkPolicies of clusters
     /// admit it [default: they admit its whole namespace]

@@ -43,8 +43,9 @@ use crate::{Result, git, paths, release, steps};
 /// policies may allow.
 const USER: u32 = 65532;
 
-/// The registry in the names of the images, which is also the default in the charts.
-const REGISTRY: &str = "ghcr.io/quorate";
+/// The registry in the names of the images, which is also the default in the charts. No DNS resolves
+/// `.invalid`, so nobody can serve an image of this name to a machine that lacks it.
+const REGISTRY: &str = "unpublished.invalid/quorate";
 
 /// The CA certificates in the image, at Debian's path.
 const CERTIFICATES: &str = "etc/ssl/certs/ca-certificates.crt";

@@ -31,8 +31,28 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- concat (splitList "," (.Values.watchNamespace | default "")) (.Values.watchNamespaces | default list) | compact | uniq | join "," -}}
 {{- end -}}
 
+{{/*
+A repository of the values, for which `helm upgrade --reuse-values` may have kept the default of a chart before 0.3.
+That name is not the project's, so it counts as no choice of the user. Takes (list $ REPOSITORY).
+*/}}
+{{- define "quorate-operator.ownRepository" -}}
+{{- $repository := regexReplaceAll "^ghcr[.]io/(quorate/quorate(-operator)?)$" (last .) "unpublished.invalid/${1}" -}}
+{{- include "quorate-operator.repository" (list (first .) $repository) -}}
+{{- end -}}
+
 {{- define "quorate-operator.image" -}}
-{{ include "quorate-operator.repository" (list . .Values.image.repository) }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{ include "quorate-operator.ownRepository" (list . .Values.image.repository) }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end -}}
+
+{{/* What to do if a node lacks the operator's image; empty if the user has named a registry. */}}
+{{- define "quorate-operator.imageAdvice" -}}
+{{- if hasPrefix "unpublished.invalid/" (include "quorate-operator.image" .) -}}
+No registry is set, so the image is never pulled. Load the archives of `make images` into every node, or push them to your registry and set the values image.repository and memberImage.repository.
+{{- end -}}
+{{- end -}}
+
+{{- define "quorate-operator.pullPolicy" -}}
+{{ include "quorate-operator.imageAdvice" . | empty | ternary .Values.image.pullPolicy "Never" }}
 {{- end -}}
 
 {{/* The settings that the PodSecurity level `restricted` requires. The user is that of the image, or the one that OpenShift assigns. */}}

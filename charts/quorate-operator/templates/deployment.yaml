@@ -19,6 +19,9 @@ spec:
         {{- include "quorate-operator.labels" . | nindent 8 }}
       annotations:
         kubectl.kubernetes.io/default-container: operator
+        {{- with include "quorate-operator.imageAdvice" . }}
+        quorate.dev/if-the-image-is-missing: {{ quote . }}
+        {{- end }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -36,12 +39,12 @@ spec:
       containers:
         - name: operator
           image: {{ include "quorate-operator.image" . }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          imagePullPolicy: {{ include "quorate-operator.pullPolicy" . }}
           args:
             {{- with include "quorate-operator.namespaces" $ }}
             - --namespace={{ . }}
             {{- end }}
-            - --image-repository={{ include "quorate-operator.repository" (list . .Values.memberImage.repository) }}
+            - --image-repository={{ include "quorate-operator.ownRepository" (list . .Values.memberImage.repository) }}
             - --metrics-bind-address=0.0.0.0:8080
             - --leader-elect=true
             {{- if not (include "quorate-operator.namespaces" $) }}

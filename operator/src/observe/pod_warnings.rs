@@ -184,7 +184,12 @@ fn status_message(pod: &Pod) -> Option<String> {
         init_statuses(pod).iter().chain(status.container_statuses.iter().flatten());
     let of_container = |container: &ContainerStatus| {
         if !awaits_restart(pod, container) {
-            return waiting(container)?.message.as_deref().map(in_short);
+            let waiting = waiting(container)?;
+            let is_missing = waiting.reason.as_deref() == Some("ErrImageNeverPull");
+            if is_missing && manifests::is_local_image(&container.image) {
+                return Some(missing_image(pod, &container.image));
+            }
+            return waiting.message.as_deref().map(in_short);
         }
         // The waiting message only names the time until the next start.
         let ended = exit(&container.state).or(exit(&container.last_state))?;
@@ -198,6 +203,16 @@ fn status_message(pod: &Pod) -> Option<String> {
     };
     let text = containers.find_map(of_container).or_else(unplaced);
     text.filter(|text| !text.is_empty())
+}
+
+fn missing_image(pod: &Pod, image: &str) -> String {
+    let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default();
+    format!(
+        "the node {node} lacks {}, and no registry is set; load the archive of `make images` into every \
+         node, or push it to your registry and set memberImage.repository of the operator's chart, \
+         or spec.image.repository of the cluster",
+        in_short(image)
+    )
 }
 
 /// The reason for an exit is at the end of the container's log.

@@ -88,7 +88,7 @@ impl Tree {
 /// The configuration of an image.
 #[derive(Debug, Clone)]
 pub(crate) struct Config {
-    /// The full name with a tag, such as `ghcr.io/quorate/quorate:0.1.0`.
+    /// The full name with a tag, such as `unpublished.invalid/quorate/quorate:0.1.0`.
     pub(crate) reference: String,
     /// Go's name of the architecture: `amd64` or `arm64`.
     pub(crate) architecture: &'static str,

@@ -25,7 +25,7 @@ spec:
   containers:
     - name: check
       image: {{ include "quorate-operator.image" . }}
-      imagePullPolicy: {{ .Values.image.pullPolicy }}
+      imagePullPolicy: {{ include "quorate-operator.pullPolicy" . }}
       args:
         - check
         - http://{{ include "quorate-operator.fullname" . }}-metrics.{{ .Release.Namespace }}.svc:{{ .Values.metrics.service.port }}/readyz

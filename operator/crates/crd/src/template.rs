@@ -140,7 +140,7 @@ pub struct Image {
     #[schemars(regex(pattern = r"^sha256:[0-9a-f]{64}$"), length(max = 71))]
     pub digest: Option<String>,
 
-    /// When the kubelet pulls the image.
+    /// When the kubelet pulls the image. It is never pulled while neither this spec nor the operator names a repository.
     #[serde(default)]
     pub pull_policy: PullPolicy,
 

@@ -34,6 +34,7 @@ mod audit;
 pub mod backup;
 mod budget;
 mod host;
+mod image;
 mod member;
 pub mod migration;
 mod names;
@@ -49,6 +50,7 @@ mod volume;
 
 pub use budget::budget;
 pub use host::{Error, Host, HostTemplate};
+pub use image::{LOCAL_REPOSITORY, is_local_image};
 pub use member::member_object;
 pub use names::*;
 pub use network_policy::{DefaultClients, network_policy};

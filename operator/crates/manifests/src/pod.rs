@@ -20,6 +20,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
 
 use crate::host::{Host, HostTemplate, scheme};
+use crate::image::{image_name, pull_policy};
 use crate::names::{
     CLIENT_PORT, CONTAINER, DATA_DIR, JWT_PATH, MEMBER_LABEL, MEMBERSHIP_ANNOTATION, METRICS_PORT,
     PEER_PORT, REVISION_LABEL, START_ANNOTATION, TLS_PATH, TRANSPORT_ANNOTATION, VOLUME_PATH,
@@ -289,7 +290,7 @@ fn container(
     Container {
         name: CONTAINER.to_owned(),
         image: Some(image(member, settings)),
-        image_pull_policy: Some(template.image.pull_policy.as_str().to_owned()),
+        image_pull_policy: Some(pull_policy(&template.image, &settings.image_repository)),
         args: Some(arguments(cluster, member, settings, begin)),
         ports: Some(vec![
             port("client", CLIENT_PORT),
@@ -338,7 +339,7 @@ fn set_owner(member: &QuorateMember, settings: &Settings) -> Option<Container> {
     Some(Container {
         name: "set-owner".to_owned(),
         image: Some(image(member, settings)),
-        image_pull_policy: Some(template.image.pull_policy.as_str().to_owned()),
+        image_pull_policy: Some(pull_policy(&template.image, &settings.image_repository)),
         args: Some(arguments),
         resources: Some(resources(&template.pod_template)),
         volume_mounts: Some(vec![data()]),
@@ -363,7 +364,10 @@ fn recover(member: &QuorateMember, settings: &Settings, begin: &Begin) -> Option
     Some(Container {
         name: "recover".to_owned(),
         image: Some(image(member, settings)),
-        image_pull_policy: Some(member.spec.template.image.pull_policy.as_str().to_owned()),
+        image_pull_policy: Some(pull_policy(
+            &member.spec.template.image,
+            &settings.image_repository,
+        )),
         args: Some(arguments.into()),
         resources: Some(resources(&member.spec.template.pod_template)),
         volume_mounts: Some(vec![data()]),
@@ -375,17 +379,7 @@ fn recover(member: &QuorateMember, settings: &Settings, begin: &Begin) -> Option
 
 fn image(member: &QuorateMember, settings: &Settings) -> String {
     let template = &member.spec.template;
-    image_name(&template.image, &template.version, settings)
-}
-
-pub(crate) fn image_name(image: &crd::Image, version: &str, settings: &Settings) -> String {
-    let repository = image.repository.as_deref();
-    let repository = repository.unwrap_or(&settings.image_repository);
-    let tag = image.tag.as_deref().unwrap_or(version);
-    match &image.digest {
-        Some(digest) => format!("{repository}:{tag}@{digest}"),
-        None => format!("{repository}:{tag}"),
-    }
+    image_name(&template.image, &template.version, &settings.image_repository)
 }
 
 fn arguments(

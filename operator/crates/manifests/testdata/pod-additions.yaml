@@ -57,7 +57,7 @@ spec:
     env:
     - name: TZ
       value: UTC
-    image: ghcr.io/quorate/quorate:patched@sha256:0123
+    image: mirror.example/quorate:patched@sha256:0123
     imagePullPolicy: IfNotPresent
     livenessProbe:
       failureThreshold: 6
@@ -128,7 +128,7 @@ spec:
     - --dir=/var/lib/quorate
     - --user=1000
     - --group=65532
-    image: ghcr.io/quorate/quorate:patched@sha256:0123
+    image: mirror.example/quorate:patched@sha256:0123
     imagePullPolicy: IfNotPresent
     name: set-owner
     resources:

@@ -59,7 +59,7 @@ spec:
     - --peer-client-cert-auth=true
     - --peer-cert-allowed-hostname=orders-peers.shop.svc
     - --peer-skip-client-san-verification=true
-    image: ghcr.io/quorate/quorate:0.1.0
+    image: mirror.example/quorate:0.1.0
     imagePullPolicy: IfNotPresent
     livenessProbe:
       failureThreshold: 6

@@ -48,7 +48,7 @@ spec:
     - --strict-reconfig-check=true
     - --max-learners=2
     - --feature-gates=InitialCorruptCheck=true,CompactHashCheck=true
-    image: ghcr.io/quorate/quorate:0.1.0
+    image: mirror.example/quorate:0.1.0
     imagePullPolicy: IfNotPresent
     livenessProbe:
       failureThreshold: 6

@@ -56,7 +56,7 @@ fn member(cluster: &QuorateCluster, number: u64) -> QuorateMember {
 
 fn settings(host: &str) -> Settings {
     Settings {
-        image_repository: "ghcr.io/quorate/quorate".to_owned(),
+        image_repository: "mirror.example/quorate".to_owned(),
         member_host: HostTemplate::parse(host).expect("a template"),
         operator_namespace: "quorate-system".to_owned(),
         operator_labels: [("app".to_owned(), "operator".to_owned())].into(),

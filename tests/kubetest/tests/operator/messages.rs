@@ -54,14 +54,24 @@ fn a_member_that_cannot_start_gets_the_corrected_default_image() {
     let Some(world) = world("a_member_that_cannot_start_gets_the_corrected_default_image") else {
         return;
     };
-    let cluster = Cluster::create(world, "default-image", &with(spec(1), &json!({"image": null})));
+    let lacking = json!({"image": {"repository": null, "tag": "not-loaded"}});
+    let cluster = Cluster::create(world, "default-image", &with(spec(1), &lacking));
+    let without_registry = Operator::start(world, &Options::of(&cluster.ns.name));
+    let waiting = cluster.until_waiting("MemberCannotStart", STEP)["status"]["waiting"].to_string();
+    assert!(waiting.contains("set memberImage.repository"), "{waiting}");
+    assert_eq!(cluster.list("pods")[0]["spec"]["containers"][0]["imagePullPolicy"], "Never");
+    drop(without_registry);
+    world.kubelet.add_image("registry.invalid/quorate:not-loaded", testkit::quorate());
+
     let operator = |repository: &str| {
         let mut options = Options::of(&cluster.ns.name);
         options.flags.push(format!("--image-repository=registry.invalid/{repository}"));
         Operator::start(world, &options)
     };
     let wrong = operator("typo");
-    cluster.until_waiting("MemberCannotStart", STEP);
+    cluster.until("a failed pull", STEP, |object| {
+        object["status"]["waiting"].to_string().contains("failed to pull")
+    });
     drop(wrong);
     let corrected = operator("quorate");
     cluster.until_ready(1, STEP);

@@ -2,11 +2,12 @@
 //! which lack every key that was added since.
 
 use std::fs;
+use std::path::Path;
 
 use testkit::{Release, VERSION};
 
 use super::{chart, copy, ok, world_with_helm};
-use crate::world::{Ns, workspace};
+use crate::world::{Ns, World, workspace};
 
 #[test]
 fn the_charts_render_with_the_values_of_every_release() {
@@ -24,7 +25,35 @@ fn the_charts_render_with_the_values_of_every_release() {
             fs::copy(values, dir.join("values.yaml")).expect("the fixture exists");
             let rendered = ok(world, &["template", "old", &dir.display().to_string()]);
             assert!(rendered.contains(&expected), "{commit}, {name}: {rendered}");
+            if name == "quorate-operator" {
+                assert_pulls_only_from_a_named_registry(world, &dir);
+            }
         }
+    }
+    assert_pulls_only_from_a_named_registry(world, &chart("quorate-operator"));
+}
+
+fn assert_pulls_only_from_a_named_registry(world: &World, chart: &Path) {
+    let named = "image.repository=r.example/quorate/quorate-operator,\
+                 memberImage.repository=r.example/quorate/quorate";
+    for (values, registry, policy) in [
+        ("replicas=1", "unpublished.invalid", "Never"),
+        ("image.pullPolicy=Always", "unpublished.invalid", "Never"),
+        ("global.imageRegistry=r.example", "r.example", "IfNotPresent"),
+        (named, "r.example", "IfNotPresent"),
+    ] {
+        let rendered = ok(world, &["template", "q", &chart.display().to_string(), "--set", values]);
+        let count = |line: String| rendered.lines().filter(|found| found.trim() == line).count();
+        // The operator, and the Pod of `helm test`.
+        let image = format!("image: {registry}/quorate/quorate-operator:{VERSION}");
+        assert_eq!(count(image), 2, "{values}");
+        assert_eq!(count(format!("imagePullPolicy: {policy}")), 2, "{values}");
+        assert_eq!(
+            count(format!("- --image-repository={registry}/quorate/quorate")),
+            1,
+            "{values}"
+        );
+        assert_eq!(rendered.contains("set the values image.repository"), policy == "Never");
     }
 }
 

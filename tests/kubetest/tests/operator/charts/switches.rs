@@ -38,7 +38,13 @@ const OPERATOR: &[Switch] = &[
         "CONTAINER/image",
         r#"["op:1.2.3"]"#,
     ),
-    ("image.pullPolicy=Always", &[], "Deployment", "CONTAINER/imagePullPolicy", r#"["Always"]"#),
+    (
+        "image.pullPolicy=Always",
+        &["image.repository=r.example/op"],
+        "Deployment",
+        "CONTAINER/imagePullPolicy",
+        r#"["Always"]"#,
+    ),
     (
         "image.pullSecrets={a,b}",
         &[],

@@ -122,6 +122,10 @@ pub(super) fn without_image(pod: &Pod) -> Value {
     let mut all = spec.init_containers.iter().flatten().chain(&spec.containers);
     let first = all.next().expect("a Pod has a container");
     let image = first.image.as_deref().unwrap_or_default();
+    if first.image_pull_policy.as_deref() == Some("Never") {
+        let error = format!("Container image {image:?} is not present with pull policy of Never");
+        return in_state(first, waiting("ErrImageNeverPull", &error));
+    }
     let error = format!("failed to pull and unpack image {image:?}: not found");
     let created = pod.metadata.creation_timestamp.as_ref().expect("the Pod is stored");
     let state = match Timestamp::now().duration_since(created.0).as_secs() % PULL_EVERY_S {
