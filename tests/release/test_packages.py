@@ -60,6 +60,24 @@ class Deb(unittest.TestCase):
     def test_dpkg_replaces_etcd(self) -> None:
         self.replace("dpkg --install quorate_*.deb")
 
+    def test_it_does_not_replace_a_unit_with_settings(self) -> None:
+        machine = self.with_etcd()
+        # The default directory keeps a store, but not the real one.
+        machine.run("""systemctl stop etcd
+            cp -a /var/lib/etcd/default /var/lib/etcd/other
+            sed -i 's|etcd/default$|etcd/other|' /usr/lib/systemd/system/etcd.service
+            systemctl daemon-reload
+            systemctl start etcd
+            etcdctl put new key""")
+        with self.assertRaisesRegex(AssertionError, "has other settings"):
+            machine.run("dpkg --install quorate_*.deb")
+        with self.assertRaisesRegex(AssertionError, "has no data of its last run"):
+            machine.run(manual("Install"))
+        machine.run("echo ETCD_DATA_DIR=/var/lib/etcd/other >> /etc/default/etcd")
+        machine.run(manual("Install"))
+        self.assert_serves(machine, "quorate")
+        self.assertEqual(machine.run("etcdctl get new"), "new\nkey")
+
     def test_a_disabled_unit_is_not_started(self) -> None:
         machine = self.with_etcd()
         machine.run("systemctl disable --now etcd\n" + manual("Install"))

@@ -244,3 +244,62 @@ pub(super) fn recreate(folder: &Path) -> Result<()> {
 fn packaging(path: &str) -> PathBuf {
     paths::workspace().join("packaging").join(path)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs `preinst` below a root that `setup` has filled, and returns its refusal. The journal
+    /// has a start of etcd one hour ago.
+    fn refusal(setup: &str) -> Option<String> {
+        let root = tempfile::tempdir().unwrap();
+        let script = format!(
+            r#"set -e
+            mkdir -p bin etc/default etc/systemd/system/multi-user.target.wants usr/lib/systemd/system
+            ln -s /lib/systemd/system/etcd.service etc/systemd/system/multi-user.target.wants
+            ln -s /bin/true bin/dpkg-divert; ln -s /bin/false bin/dpkg-query
+            printf '#!/bin/sh\necho %s.5 host systemd: Starting\n' $(date -d '1 hour ago' +%s) > bin/journalctl
+            chmod +x bin/journalctl
+            unit=usr/lib/systemd/system/etcd.service; cp "$0/etcd.service" $unit
+            store() {{ mkdir -p var/lib/etcd/default/member/snap; touch -d "$1" var/lib/etcd/default/member/snap/db; }}
+            {setup}
+            DPKG_ROOT=$PWD PATH=$PWD/bin:$PATH sh "$0/preinst" install"#
+        );
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &script]).arg(packaging("deb")).current_dir(root.path());
+        let output = shell.output().unwrap();
+        (!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into_owned())
+    }
+
+    #[test]
+    fn the_deb_is_installed_only_if_the_member_will_find_its_data() {
+        let in_unit = Some("has other settings");
+        let no_data = Some("has no data of its last run");
+        for (setup, expected) in [
+            ("", None),
+            // As in Debian's unit.
+            ("sed -i 's|default/etcd|default/%p|; s/^LimitNOFILE.*/#ExecStart=x/' $unit", None),
+            ("sed -i '/^ExecStart/s|$| --data-dir /data|' $unit", in_unit),
+            ("sed -i 's|/var/lib/etcd/default|/data|' $unit", in_unit),
+            ("sed -i '/ETCD_DATA_DIR/d' $unit", in_unit),
+            ("echo ' EnvironmentFile = /etc/etcd.env' >> $unit", in_unit),
+            ("echo User=other >> $unit; ln -s /dev/null etc/systemd/system/etcd.service", in_unit),
+            ("echo User=other >> $unit; cp $unit etc/systemd/system", None),
+            // apt has removed the unit.
+            ("rm $unit; store now", None),
+            ("rm $unit", no_data),
+            ("rm $unit; store '2 hours ago'", no_data),
+            ("rm $unit; store '2 hours ago'; : > bin/journalctl", None),
+            ("rm $unit; echo '# ETCD_DATA_DIR=/data' > etc/default/etcd", no_data),
+            ("rm $unit; echo ETCD_DATA_DIR=/data > etc/default/etcd", None),
+            ("rm $unit etc/systemd/system/*.wants/etcd.service", None),
+        ] {
+            match (refusal(setup), expected) {
+                (Some(found), Some(expected)) => {
+                    assert!(found.contains(expected), "{setup}: {found}")
+                }
+                (found, expected) => assert_eq!(found.as_deref(), expected, "{setup}"),
+            }
+        }
+    }
+}
