@@ -7,8 +7,8 @@
 //! target/images/SHA256SUMS           of the archives and the bills, signed as for a release
 //! ```
 //!
-//! An image contains the program without debug information, its shared libraries, the CA
-//! certificates of the build machine if there are any, and a user that is not root. The root file
+//! An image contains the program without debug information, its shared libraries, Mozilla's
+//! CA certificates, and a user that is not root. The root file
 //! system can be mounted read-only.
 //!
 //! The same commit and the same libraries always give the same digest. Paths of the build machine
@@ -31,6 +31,7 @@ use serde_json::{Value, json};
 
 use self::layout::{Config, Tree};
 use crate::paths::read;
+use crate::release::authorities::{self, Authorities};
 use crate::release::bom::{self, Bom};
 use crate::release::checksums;
 use crate::release::crates::Linked;
@@ -49,13 +50,6 @@ const REGISTRY: &str = "unpublished.invalid/quorate";
 
 /// The CA certificates in the image, at Debian's path.
 const CERTIFICATES: &str = "etc/ssl/certs/ca-certificates.crt";
-
-/// Where the CA certificates of the build machine may be.
-const HOST_CERTIFICATES: &[&str] = &[
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/cert.pem",
-];
 
 /// An image of a program of the workspace.
 struct ProgramImage {
@@ -153,8 +147,9 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
         }
         if !image.programs.is_empty() {
             let files = image.layers.iter().flat_map(Tree::files);
-            let bom =
+            let mut bom =
                 Bom::of_image(&image.config.reference, &written.digest, &image.programs, files);
+            bom.add_crate(authorities::CRATE, &Authorities::read()?.version);
             bom.write(&folder.join(format!("{name}-{tag}.{}", bom::EXTENSION)))?;
         }
         println!(
@@ -233,10 +228,9 @@ fn base_layer(libraries: impl IntoIterator<Item = String>) -> Result<Tree> {
         let name = library.trim_start_matches('/');
         base.file(name, 0o755, read(Path::new(&library))?);
     }
-    let certificates = HOST_CERTIFICATES.iter().find(|file| Path::new(file).is_file());
-    if let Some(file) = certificates {
-        base.file(CERTIFICATES, 0o644, read(Path::new(file))?);
-    }
+    let authorities = Authorities::read()?;
+    base.file(CERTIFICATES, 0o644, authorities.bundle);
+    base.file(&format!("usr/share/doc/{}/LICENSE", authorities::CRATE), 0o644, authorities.license);
     base.file(
         "etc/passwd",
         0o644,
@@ -554,6 +548,16 @@ mod tests {
             let has = |name| text.contains(&format!("pkg:cargo/{name}"));
             assert!(has(own) && !has(other) && !has("tls@") && !has("serde_derive@"), "{package}");
         }
+    }
+
+    #[test]
+    fn an_image_trusts_only_the_pinned_authorities() {
+        let layer = super::base_layer([]).unwrap();
+        let files: std::collections::BTreeMap<&str, &[u8]> = layer.files().collect();
+        let trusted = pem::parse_many(files[super::CERTIFICATES]).unwrap();
+        let pinned = webpki_root_certs::TLS_SERVER_ROOT_CERTS;
+        assert!(trusted.iter().map(pem::Pem::contents).eq(pinned.iter().map(|root| &root[..])));
+        assert!(!files["usr/share/doc/webpki-root-certs/LICENSE"].is_empty());
     }
 
     #[test]

@@ -13,6 +13,7 @@
 //! in each program, `help` generates the shell completions and the manual pages, `packages` packs,
 //! and `checksums` signs. `make test-release` checks the results (`tests/release`).
 
+pub(crate) mod authorities;
 pub(crate) mod bom;
 pub(crate) mod checksums;
 pub(crate) mod crates;

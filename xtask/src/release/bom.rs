@@ -20,6 +20,9 @@ pub(crate) const EXTENSION: &str = "cdx.json";
 
 const REFERENCE: &str = "bom-ref";
 
+/// The reference of the distribution from which an image has its libraries.
+const SYSTEM: &str = "operating-system";
+
 /// What a program or an image contains.
 #[derive(Clone)]
 pub(crate) struct Bom {
@@ -111,11 +114,19 @@ impl Bom {
             let path = format!("/{path}");
             let hashes = sha256(&format!("{:x}", Sha256::digest(contents)));
             bom.add(json!({REFERENCE: path, "type": "file", "name": path, "hashes": hashes}));
-            if let Some(package) = debian_package(&path, contents) {
+            if let Some((system, package)) = debian_package(&path, contents) {
+                let packages = bom.dependencies.entry(SYSTEM.to_owned()).or_default();
+                packages.extend(package[REFERENCE].as_str().map(str::to_owned));
+                bom.add(system);
                 bom.add(package);
             }
         }
         bom
+    }
+
+    /// Adds a crate from which a file of the subject was made.
+    pub(crate) fn add_crate(&mut self, name: &str, version: &str) {
+        self.add(library(&package_url("cargo", name, version), name, version));
     }
 
     /// The name of the program or the image.
@@ -178,21 +189,26 @@ fn checksum_in<'a>(lock: &'a str, name: &str, version: &str) -> Option<&'a str> 
     entry.split_once("checksum = \"")?.1.split('"').next()
 }
 
-/// The package of this machine from which a file of an image was copied, if the machine has dpkg.
-fn debian_package(path: &str, contents: &[u8]) -> Option<Value> {
+/// The distribution and the package of this machine from which a file of an image was copied, if the
+/// machine has dpkg.
+///
+/// Advisories are by distribution and source package. Trivy reads the former only from a component,
+/// and the latter only from its own properties; other scanners read both from the package URL.
+fn debian_package(path: &str, contents: &[u8]) -> Option<(Value, Value)> {
     let query = |arguments: &[&str]| steps::output(Command::new("dpkg-query").args(arguments)).ok();
     fs::read(path).ok().filter(|own| own == contents)?;
-    // dpkg has a library below /lib or /usr/lib, and does not have the generated bundle.
+    // dpkg has a library below /lib or /usr/lib.
     let real = fs::canonicalize(path).ok()?.display().to_string();
     let owner = [&real, real.trim_start_matches("/usr")].into_iter().find_map(|path| {
         let found = query(&["--search", path])?;
         Some(found.lines().last()?.split_once(": ")?.0.to_owned())
-    });
-    let owner =
-        owner.or(path.ends_with("/ca-certificates.crt").then(|| "ca-certificates".into()))?;
-    let format = "--showformat=${Package} ${Version} ${Architecture} ${source:Package}";
+    })?;
+    let format =
+        "--showformat=${Package} ${Version} ${Architecture} ${source:Package} ${source:Version}";
     let shown = query(&["--show", format, &owner])?;
-    let [name, version, architecture, source] = shown.split(' ').collect::<Vec<_>>()[..] else {
+    let [name, version, architecture, source, source_version] =
+        shown.split(' ').collect::<Vec<_>>()[..]
+    else {
         return None;
     };
     let system = fs::read_to_string("/etc/os-release").ok()?;
@@ -203,5 +219,36 @@ fn debian_package(path: &str, contents: &[u8]) -> Option<Value> {
     let release = field("VERSION_ID=").unwrap_or("unstable");
     let url = package_url("deb", &format!("{vendor}/{name}"), version);
     let url = format!("{url}?arch={architecture}&distro={vendor}-{release}&upstream={source}");
-    Some(library(&url, name, version))
+    let mut package = library(&url, name, version);
+    package["properties"] = json!([
+        {"name": "aquasecurity:trivy:SrcName", "value": source},
+        {"name": "aquasecurity:trivy:SrcVersion", "value": source_version},
+    ]);
+    let system =
+        json!({REFERENCE: SYSTEM, "type": "operating-system", "name": vendor, "version": release});
+    Some((system, package))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_library_of_an_image_has_its_distribution_and_its_source_package() {
+        let path = format!("lib/{}-linux-gnu/libc.so.6", std::env::consts::ARCH);
+        let Ok(contents) = fs::read(format!("/{path}")) else {
+            return eprintln!("skipped: this machine has no Debian packages");
+        };
+        let files = [(path.as_str(), contents.as_slice())];
+        let bom = Bom::of_image("image:1", "sha256:0", &[], files.into_iter());
+        let mut components = bom.components.values();
+        let system = components.find(|component| component["type"] == "operating-system");
+        let system = system.expect("the bill has the distribution");
+        assert!(system["purl"].is_null() && system["version"].is_string(), "{system}");
+        let packages = Vec::from_iter(&bom.dependencies[SYSTEM]);
+        let package = &bom.components[packages[0]];
+        assert_eq!(package["name"], "libc6");
+        let source = json!({"name": "aquasecurity:trivy:SrcName", "value": "glibc"});
+        assert_eq!(package["properties"][0], source);
+    }
 }
