@@ -3355,7 +3355,7 @@ spec:
                         type: string
                       pullPolicy:
                         default: IfNotPresent
-                        description: When the kubelet pulls the image.
+                        description: When the kubelet pulls the image. It is never pulled while neither this spec nor the operator names a repository.
                         enum:
                         - IfNotPresent
                         - Always

@@ -463,7 +463,7 @@ spec:
                       rule: self.matches(r'^sha256:[0-9a-f]{64}$')
                   pullPolicy:
                     default: IfNotPresent
-                    description: When the kubelet pulls the image.
+                    description: When the kubelet pulls the image. It is never pulled while neither this spec nor the operator names a repository.
                     enum:
                     - IfNotPresent
                     - Always
@@ -894,7 +894,7 @@ spec:
                 description: Protection of the port on which the members communicate.
                 properties:
                   clients:
-                    description: 'Clients that may connect to the ports for clients and metrics, 2379 and 2381, in addition to the members and the operator. Default: all clients, even if another NetworkPolicy restricts them, because Kubernetes allows a connection if any policy of the Pod allows it. To restrict clients, list them here, or set an empty list and allow them in your own policies.'
+                    description: 'Clients that may connect to the ports for clients and metrics, 2379 and 2381, in addition to the members, backups and the namespace of the operator. Default: if another NetworkPolicy selects the members, only those that it allows; otherwise the Pods of this namespace, or all clients if the Service is external. The condition ClientsRestricted reports what applies.'
                     items:
                       description: NetworkPolicyPeer describes a peer to allow traffic to/from. Only certain combinations of fields are allowed
                       properties:
@@ -5060,7 +5060,7 @@ spec:
                             type: string
                           pullPolicy:
                             default: IfNotPresent
-                            description: When the kubelet pulls the image.
+                            description: When the kubelet pulls the image. It is never pulled while neither this spec nor the operator names a repository.
                             enum:
                             - IfNotPresent
                             - Always

@@ -86,6 +86,9 @@ pub(crate) fn api_server(
             };
             let answer = answer(&request).unwrap_or_else(|| match request.method {
                 http::Method::DELETE => json!({"kind": "Status", "status": "Success"}),
+                http::Method::GET if request.line() == "GET networkpolicies" => {
+                    json!({"metadata": {}, "items": []})
+                }
                 http::Method::GET => {
                     json!({"kind": "Status", "status": "Failure", "code": 404, "reason": "NotFound"})
                 }

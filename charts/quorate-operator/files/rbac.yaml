@@ -60,10 +60,10 @@ watched:
   - apiGroups: ["policy"]
     resources: ["poddisruptionbudgets"]
     verbs: ["get", "list", "watch", "create", "patch", "delete"]
-  # close the peer port to all Pods but the members
+  # close the peer port to all Pods but the members, without overriding other policies
   - apiGroups: ["networking.k8s.io"]
     resources: ["networkpolicies"]
-    verbs: ["get", "create", "patch", "delete"]
+    verbs: ["get", "list", "watch", "create", "patch", "delete"]
   # publish Events; read why a Pod does not start
   - apiGroups: ["events.k8s.io"]
     resources: ["events"]

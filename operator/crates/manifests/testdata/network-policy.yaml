@@ -23,9 +23,28 @@ spec:
     ports:
     - port: 2380
       protocol: TCP
-  - ports:
+  - from:
+    - podSelector:
+        matchLabels:
+          quorate.dev/cluster: orders
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: quorate-system
+      podSelector:
+        matchLabels:
+          app: operator
+    - podSelector: {}
+    - podSelector:
+        matchLabels:
+          quorate.dev/backup-of: orders
+    ports:
     - port: 2379
       protocol: TCP
+    - port: 2381
+      protocol: TCP
+  - from:
+    - namespaceSelector: {}
+    ports:
     - port: 2381
       protocol: TCP
   podSelector:
