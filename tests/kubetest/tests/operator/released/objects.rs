@@ -118,6 +118,9 @@ fn identity(cluster: &Cluster) -> Value {
 }
 
 pub(super) fn store_objects(world: &World, cluster: &Cluster, dir: &Path) {
+    for release in Release::ALL {
+        world.kubelet.add_image(&format!("quorate:{}", release.version()), testkit::quorate());
+    }
     let objects: Value =
         serde_json::from_slice(&fs::read(dir.join("objects.json")).unwrap()).unwrap();
     for (plural, _) in KINDS {
