@@ -8,6 +8,7 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, Preconditions};
 
+use super::owners::may_own;
 use crate::cluster::clients::{Clients, awaits_first_pod, policy_of_source};
 use crate::cluster::objects::ClusterObjects;
 use crate::cluster::reconciliation::Reconciliation;
@@ -15,6 +16,7 @@ use crate::context::{PolicyAttempt, Scope};
 use crate::error::{Error, NetworkPolicyFailure, api_error, check_owner, within};
 use crate::intervals::BACKOFF_MAX;
 use crate::kubernetes::other_policies;
+use crate::kubernetes::ownership::is_ownerless;
 use crate::kubernetes::requests::{answer, apply};
 
 /// The policy is applied again after this time, in case that it was changed or deleted.
@@ -56,7 +58,8 @@ pub(crate) async fn ensure_network_policy(
     let (wanted, result) = match wanted {
         Ok((clients, policy)) => {
             let result =
-                within("applying the NetworkPolicy", write(scope, &clients, &policy)).await;
+                within("applying the NetworkPolicy", write(scope, objects, &clients, &policy))
+                    .await;
             (Some((clients, policy)), result)
         }
         Err(error) => (None, Err(error)),
@@ -124,17 +127,29 @@ async fn decide(
     }
 }
 
-async fn write(scope: &Scope<'_>, clients: &Clients, policy: &NetworkPolicy) -> Result<(), Error> {
+async fn write(
+    scope: &Scope<'_>,
+    objects: &ClusterObjects,
+    clients: &Clients,
+    policy: &NetworkPolicy,
+) -> Result<(), Error> {
     if *clients == Clients::Disabled {
         delete_network_policy(scope, policy).await
     } else {
-        apply_network_policy(scope, policy.clone()).await
+        apply_network_policy(scope, objects, policy.clone()).await
     }
 }
 
-async fn apply_network_policy(scope: &Scope<'_>, mut policy: NetworkPolicy) -> Result<(), Error> {
+async fn apply_network_policy(
+    scope: &Scope<'_>,
+    objects: &ClusterObjects,
+    mut policy: NetworkPolicy,
+) -> Result<(), Error> {
     if let Some(there) = own_network_policy(scope, &policy).await? {
         policy.metadata.uid = there.uid();
+        if is_ownerless(&there) && !may_own(scope, &objects.cluster).await? {
+            policy.metadata.owner_references = None;
+        }
     }
     apply(&scope.api(), &policy).await.map_err(api_error("apply the NetworkPolicy"))?;
     Ok(())
@@ -199,7 +214,8 @@ mod tests {
         let (client, requests) = api_server(|request| {
             (request.line() == "GET networkpolicies/a").then(|| {
                 json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
-                       "metadata": {"name": "a", "namespace": "n", "uid": "p", "labels": {"quorate.dev/cluster": "a"}}})
+                       "metadata": {"name": "a", "namespace": "n", "uid": "p", "labels": {"quorate.dev/cluster": "a"},
+                       "ownerReferences": [{"apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateCluster", "name": "a", "uid": "cluster", "controller": true}]}})
             })
         });
         let context = context(client);
