@@ -52,9 +52,20 @@ pub(super) async fn compare_members(
 ) -> Result<Done, Error> {
     let mut voters = Vec::new();
     let mut to_hash = Vec::new();
+    let leader = act.observed.membership.as_ref().map(|membership| membership.leader);
+    let migration = act.objects.cluster.spec.migration.as_ref();
+    let allows_expiry = migration.is_some_and(|migration| migration.allow_lease_expiry);
     for member in act.observed.membership.iter().flat_map(|membership| &membership.members) {
         let reached = || -> Result<Reached, Error> {
-            Ok(Reached { name: name_of(act, member), id: member.id, url: act.url_of(member.id)? })
+            Ok(Reached {
+                name: name_of(act, member),
+                id: member.id,
+                url: act.url_of(member.id)?,
+                is_leader: leader == Some(member.id),
+                guards_leases: member.number.is_none()
+                    && member.role == Role::Voter
+                    && !allows_expiry,
+            })
         };
         if member.role == Role::Voter {
             voters.push(reached()?);

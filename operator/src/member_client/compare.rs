@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
+use api::etcdserverpb::lease_client::LeaseClient;
 use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use migration::agreement::{self, Agreement, Auth, Count, Doubt, Hash, Position, Refusal};
 use quorum::MemberId;
 use tokio::time::Instant;
@@ -18,11 +20,17 @@ const LAG_PAUSE: Duration = Duration::from_millis(100);
 /// The pauses of one comparison end after this time, and it fails.
 const LAG_WAIT_MAX: Duration = Duration::from_secs(10);
 
+/// Requests for the TTL of a lease that are in flight.
+const TTL_REQUESTS_MAX: usize = 32;
+
 /// A member, and a client URL at which it has answered.
 pub(crate) struct Reached {
     pub name: String,
     pub id: MemberId,
     pub url: String,
+    pub is_leader: bool,
+    /// It is a voter of etcd, and the spec does not allow that its hash lets leases expire.
+    pub guards_leases: bool,
 }
 
 struct Listed {
@@ -115,6 +123,11 @@ fn verdict(agreement: Agreement, members: &[Reached]) -> Result<Option<String>, 
             // A learner of an earlier release returns no hash, and is compared after its promotion.
             let is_learner = |doubt: &Doubt| matches!(doubt, Doubt::Unanswered(why) if why.contains("not supported for learner"));
             match doubts.iter().find(|(_, doubt)| !is_learner(doubt)) {
+                Some((id, doubt @ Doubt::LeasesAtRisk { .. })) => Err(format!(
+                    "{} {doubt}; give it memory for its database, or compact and defragment it, or \
+                     accept the risk with spec.migration.allowLeaseExpiry",
+                    name(*id)
+                )),
                 Some((id, doubt)) => Err(format!("{} {doubt}", name(*id))),
                 None => Ok(None),
             }
@@ -148,14 +161,44 @@ impl agreement::Members for Requests<'_> {
         })
     }
 
-    async fn read_ahead(&mut self, member: MemberId) {
+    async fn read_ahead(&mut self, member: MemberId) -> Duration {
         let client = self.client;
         let url = self.url(member);
         let call = || async {
             let request = bounded(pb::HashRequest {}, LONG_CALL);
             answer("read ahead", LONG_CALL, client.maintenance(url)?.hash(request)).await
         };
+        let began = Instant::now();
         let _ = client.logged_in(url, call).await;
+        began.elapsed()
+    }
+
+    async fn may_stall_renewals(&mut self, member: MemberId) -> bool {
+        let guarded = self.members.iter().find(|other| other.id == member && other.guards_leases);
+        let Some(guarded) = guarded else { return false };
+        guarded.is_leader || self.auth(member).await.ok().is_none_or(|auth| auth.is_enabled)
+    }
+
+    async fn shortest_ttl(&mut self, member: MemberId) -> Result<Option<Duration>, String> {
+        let client = self.client;
+        let url = self.url(member);
+        let call = || async {
+            let mut service = LeaseClient::new(client.authorized(url)?);
+            let request = bounded(pb::LeaseLeasesRequest {}, CALL);
+            let list = answer("list of leases", CALL, service.lease_leases(request)).await?;
+            let requests =
+                stream::iter(list.leases).map(|lease| {
+                    let mut service = service.clone();
+                    let request =
+                        bounded(pb::LeaseTimeToLiveRequest { id: lease.id, keys: false }, CALL);
+                    async move {
+                        answer("TTL of a lease", CALL, service.lease_time_to_live(request)).await
+                    }
+                });
+            requests.buffer_unordered(TTL_REQUESTS_MAX).try_collect::<Vec<_>>().await
+        };
+        let leases = client.logged_in(url, call).await.map_err(|error| error.to_string())?;
+        Ok(agreement::shortest_ttl(leases.iter().map(|lease| lease.granted_ttl)))
     }
 
     async fn hash(&mut self, member: MemberId, revision: i64) -> Result<Hash, Refusal> {
@@ -227,7 +270,13 @@ mod tests {
     use super::*;
 
     fn member(id: u64) -> Reached {
-        Reached { name: format!("m{id}"), id: MemberId(id), url: String::new() }
+        Reached {
+            name: format!("m{id}"),
+            id: MemberId(id),
+            url: String::new(),
+            is_leader: false,
+            guards_leases: false,
+        }
     }
 
     #[test]
@@ -252,6 +301,9 @@ mod tests {
         let difference = Difference { members: [MemberId(1), MemberId(2)], evidence };
         assert!(of(Agreement::Differ(difference)).unwrap().unwrap().contains("m2 has 8"));
         assert!(of(unanswered("hash: no answer")).unwrap_err().starts_with("m2 "));
+        let at_risk = Doubt::LeasesAtRisk { stall: LAG_WAIT_MAX, ttl: LAG_WAIT_MAX };
+        let error = of(Agreement::Unknown(vec![(MemberId(2), at_risk)])).unwrap_err();
+        assert!(error.ends_with("spec.migration.allowLeaseExpiry"), "{error}");
         assert_eq!(of(unanswered("hash: etcdserver: rpc not supported for learner")), Ok(None));
     }
 }

@@ -21,15 +21,18 @@
 //! compared.
 
 mod auth;
+mod stall;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
+use std::time::Duration;
 
 use quorum::MemberId;
 
+pub use self::stall::shortest_ttl;
 use crate::version::Version;
 
 /// Each round hashes every database, so a cluster that is compacted in all of them is unknown.
@@ -47,9 +50,19 @@ pub trait Members {
     fn status(&mut self, member: MemberId)
     -> impl Future<Output = Result<Position, String>> + Send;
 
-    /// `Maintenance.Hash`, which makes the member read its database into the page cache. The result
-    /// is of no use, and an error only means that the next hash may be slow.
-    fn read_ahead(&mut self, member: MemberId) -> impl Future<Output = ()> + Send;
+    /// `Maintenance.Hash`, which makes the member read its database into the page cache. Returns how
+    /// long that has taken; an error only means that the next hash may be slow.
+    fn read_ahead(&mut self, member: MemberId) -> impl Future<Output = Duration> + Send;
+
+    /// Whether it may be a voter of etcd that leads or has auth enabled, and so renews no lease during a
+    /// hash. False if the user accepts that.
+    fn may_stall_renewals(&mut self, member: MemberId) -> impl Future<Output = bool> + Send;
+
+    /// The shortest TTL that a current lease was granted. The error is the reason, for a person.
+    fn shortest_ttl(
+        &mut self,
+        member: MemberId,
+    ) -> impl Future<Output = Result<Option<Duration>, String>> + Send;
 
     /// `Maintenance.HashKV`; the revision can be 0.
     fn hash(
@@ -190,6 +203,11 @@ pub enum Doubt {
     Compactions,
     /// Its hash differs, but it has this version, whose hash is not known to be the same.
     Algorithm(String),
+    /// It was not hashed, because a lease with this TTL could expire meanwhile.
+    LeasesAtRisk {
+        stall: Duration,
+        ttl: Duration,
+    },
 }
 
 /// The hash of one member.
@@ -273,10 +291,11 @@ impl State {
         let asked = if is_quiet && round % 2 == 1 { 0 } else { highest.revision };
         let mut hashed = Vec::new();
         for member in self.remaining() {
-            // During `HashKV`, etcd applies no write, and as the leader it may renew no lease. That
-            // must not include the time for reading a disk, and `Hash` blocks nothing.
-            if self.read_ahead.insert(member) {
-                cluster.read_ahead(member).await;
+            if self.read_ahead.insert(member)
+                && let Err(doubt) = stall::prepare(member, cluster).await
+            {
+                self.doubt(member, doubt);
+                continue;
             }
             if self.ask_hash(member, asked, cluster).await {
                 hashed.push(member);
@@ -485,6 +504,10 @@ impl fmt::Display for Doubt {
             Doubt::Compactions => {
                 write!(f, "had another compact revision than the others in {ROUNDS_MAX} attempts")
             }
+            Doubt::LeasesAtRisk { stall, ttl } => write!(
+                f,
+                "was not hashed: reading its database takes {stall:.1?}, a lease has a TTL of {ttl:?}, and etcd may renew no lease during a hash"
+            ),
             Doubt::Algorithm(version) => write!(
                 f,
                 "has another hash, but etcd {version} may compute it differently from {} to 3.7",

@@ -6,7 +6,6 @@
 
 mod members;
 mod report;
-mod stall;
 
 use std::process::ExitCode;
 use std::time::Duration;

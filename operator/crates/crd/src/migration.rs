@@ -44,6 +44,10 @@ pub struct Migration {
     #[serde(default)]
     pub rollback: bool,
 
+    /// If true, members of etcd are compared also if their hash takes so long that leases can expire. Otherwise the migration waits.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_lease_expiry: bool,
+
     /// Services in this namespace through which clients reach the old members. Their selectors are changed to the new members. A migration to etcd restores the selectors that a migration from etcd has changed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 4), inner(length(max = 63), regex(pattern = LABEL)))]

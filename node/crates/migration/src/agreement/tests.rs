@@ -35,6 +35,11 @@ struct Store {
     is_stuck: bool,
     is_down: bool,
     reads_ahead: usize,
+    /// The milliseconds of the first and the second read of the database.
+    read_ms: [u64; 2],
+    stalls_renewals: bool,
+    shortest_ttl: Option<Duration>,
+    hashes: usize,
 }
 
 impl Store {
@@ -160,12 +165,24 @@ impl Members for Model {
         })
     }
 
-    async fn read_ahead(&mut self, member: MemberId) {
-        self.stores[member.0 as usize - 1].reads_ahead += 1;
+    async fn read_ahead(&mut self, member: MemberId) -> Duration {
+        let store = &mut self.stores[member.0 as usize - 1];
+        store.reads_ahead += 1;
+        Duration::from_millis(store.read_ms[store.reads_ahead - 1])
+    }
+
+    async fn may_stall_renewals(&mut self, member: MemberId) -> bool {
+        self.stores[member.0 as usize - 1].stalls_renewals
+    }
+
+    async fn shortest_ttl(&mut self, member: MemberId) -> Result<Option<Duration>, String> {
+        Ok(self.stores[member.0 as usize - 1].shortest_ttl)
     }
 
     async fn hash(&mut self, member: MemberId, revision: i64) -> Result<Hash, Refusal> {
-        assert_eq!(self.stores[member.0 as usize - 1].reads_ahead, 1);
+        let asked = &mut self.stores[member.0 as usize - 1];
+        assert_ne!(asked.reads_ahead, 0);
+        asked.hashes += 1;
         let (member, store) = self.answer(member);
         let current_revision = store.revision();
         let hash = match store.stored.iter().find(|(stored, _)| *stored == revision) {
@@ -216,6 +233,26 @@ fn message(agreement: Agreement) -> String {
     match agreement {
         Agreement::Differ(difference) => difference.message(|member| format!("m{member}")),
         other => format!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_member_is_not_hashed_if_its_second_read_takes_a_third_of_a_lease() {
+    let ttl = Duration::from_secs(6);
+    for (read_ms, stalls_renewals, shortest_ttl, is_hashed) in [
+        ([9000, 2001], true, Some(ttl), false),
+        ([9000, 2000], true, Some(ttl), true),
+        ([9000, 9000], false, Some(ttl), true),
+        ([9000, 9000], true, None, true),
+    ] {
+        let mut model = Model::with(&PUTS, |stores| {
+            stores[2] = Store { read_ms, stalls_renewals, shortest_ttl, ..Store::default() };
+        });
+        let stall = Duration::from_millis(read_ms[1]);
+        let at_risk = unknown(Doubt::LeasesAtRisk { stall, ttl });
+        let expected = if is_hashed { Agreement::Equal { revision: 4 } } else { at_risk };
+        assert_eq!(model.compare(), expected);
+        assert_eq!(model.stores[2].hashes > 0, is_hashed);
     }
 }
 

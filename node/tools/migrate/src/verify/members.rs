@@ -1,6 +1,5 @@
 //! Finds an endpoint for each member, and sends the requests of the comparison.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
@@ -8,16 +7,18 @@ use api::etcdserverpb as pb;
 use client::{Error, Page};
 use connect::{Session, Target, has_tls, within};
 use explain::Program;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use migration::MemberId;
-use migration::agreement::{Auth, Count, Hash, Members, Position, Refusal};
+use migration::agreement::{Auth, Count, Hash, Members, Position, Refusal, shortest_ttl};
 use prost::Message;
 use serde_json::Value;
-
-use super::stall::{self, LEASES_AT_RISK};
 
 /// Members of a list, which is data from the network, and URLs of each that are tried.
 const MEMBERS_MAX: usize = 64;
 const URLS_MAX: usize = 4;
+
+/// Requests for the TTL of a lease that are in flight.
+const TTL_REQUESTS_MAX: usize = 32;
 
 /// Between two requests for the status of a member that lags.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -41,8 +42,6 @@ pub(super) struct Cluster {
     session: Session,
     /// How long members that lag may still be waited for.
     patience: Duration,
-    /// How long the last read ahead of each member has taken.
-    read_times: BTreeMap<MemberId, Duration>,
     /// `--allow-lease-expiry`
     allows_expiry: bool,
 }
@@ -98,7 +97,7 @@ impl Cluster {
             });
         }
         let patience = session.target.command_timeout;
-        Ok(Cluster { id, members, session, patience, read_times: BTreeMap::new(), allows_expiry })
+        Ok(Cluster { id, members, session, patience, allows_expiry })
     }
 
     fn member(&self, id: MemberId) -> &Member {
@@ -115,42 +114,6 @@ impl Cluster {
         let endpoint = self.member(id).endpoint.clone()?;
         let response = self.session.call_with_token(&endpoint, path, request).await;
         response.map_err(|error| self.session.target.failure(&endpoint, &error).to_string())
-    }
-
-    fn read_time(&self, id: MemberId) -> Duration {
-        self.read_times.get(&id).copied().unwrap_or_default()
-    }
-
-    /// Fails if a hash of this member could let a lease expire.
-    async fn check_stall(&mut self, id: MemberId) -> Result<(), String> {
-        if self.allows_expiry || stall::is_harmless(self.read_time(id), stall::TTL_MIN) {
-            return Ok(());
-        }
-        let endpoint = self.member(id).endpoint.clone()?;
-        if !self.stalls_renewals(id, &endpoint).await {
-            return Ok(());
-        }
-        // The first read has included the time of the disk.
-        self.read_ahead(id).await;
-        let time = self.read_time(id);
-        let leases = match stall::ttl_at_risk(&self.session, &endpoint, time).await {
-            Ok(None) => return Ok(()),
-            Ok(Some(ttl)) => format!("a lease has a TTL of {ttl:?}"),
-            Err(error) => format!("the leases are unknown ({error})"),
-        };
-        Err(format!("reading its database takes {time:.1?}, {leases}, and {LEASES_AT_RISK}"))
-    }
-
-    /// What cannot be found out counts as the worse case.
-    async fn stalls_renewals(&mut self, id: MemberId, endpoint: &str) -> bool {
-        let target = &self.session.target;
-        let Ok(answer) = explain::poll(endpoint, target, target.command_timeout).await else {
-            return true;
-        };
-        if answer.is_learner || answer.program == Program::Quorate || answer.health.is_some() {
-            return false;
-        }
-        answer.leader == id.0 || self.auth(id).await.ok().is_none_or(|auth| auth.is_enabled)
     }
 
     /// A learner of etcd returns its hash only at its peer port.
@@ -194,15 +157,44 @@ impl Members for Cluster {
         })
     }
 
-    async fn read_ahead(&mut self, member: MemberId) {
+    async fn read_ahead(&mut self, member: MemberId) -> Duration {
         let path = "/etcdserverpb.Maintenance/Hash";
         let began = Instant::now();
         let _: Result<pb::HashResponse, _> = self.call(member, path, &pb::HashRequest {}).await;
-        self.read_times.insert(member, began.elapsed());
+        began.elapsed()
+    }
+
+    async fn may_stall_renewals(&mut self, member: MemberId) -> bool {
+        let endpoint = match &self.member(member).endpoint {
+            Ok(endpoint) if !self.allows_expiry => endpoint,
+            _ => return false,
+        };
+        let target = &self.session.target;
+        let Ok(answer) = explain::poll(endpoint, target, target.command_timeout).await else {
+            return true;
+        };
+        if answer.is_learner || answer.program == Program::Quorate || answer.health.is_some() {
+            return false;
+        }
+        answer.leader == member.0 || self.auth(member).await.ok().is_none_or(|auth| auth.is_enabled)
+    }
+
+    async fn shortest_ttl(&mut self, member: MemberId) -> Result<Option<Duration>, String> {
+        let cluster = &*self;
+        let path = "/etcdserverpb.Lease/LeaseLeases";
+        let list: pb::LeaseLeasesResponse =
+            cluster.call(member, path, &pb::LeaseLeasesRequest {}).await?;
+        let requests = stream::iter(list.leases).map(|lease| async move {
+            let path = "/etcdserverpb.Lease/LeaseTimeToLive";
+            let request = pb::LeaseTimeToLiveRequest { id: lease.id, keys: false };
+            cluster.call(member, path, &request).await
+        });
+        let leases: Vec<pb::LeaseTimeToLiveResponse> =
+            requests.buffer_unordered(TTL_REQUESTS_MAX).try_collect().await?;
+        Ok(shortest_ttl(leases.iter().map(|lease| lease.granted_ttl)))
     }
 
     async fn hash(&mut self, member: MemberId, revision: i64) -> Result<Hash, Refusal> {
-        self.check_stall(member).await.map_err(Refusal::Other)?;
         let request = pb::HashKvRequest { revision };
         let path = "/etcdserverpb.Maintenance/HashKV";
         let response: pb::HashKvResponse = match self.call(member, path, &request).await {

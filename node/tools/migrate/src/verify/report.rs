@@ -9,7 +9,6 @@ use migration::agreement::{Agreement, Comparison, Doubt, Evidence};
 use serde_json::{Value, json};
 
 use super::members::Member;
-use super::stall::LEASES_AT_RISK;
 use crate::output::{self, cell, line};
 
 /// Must be raised when a key is removed or changes its meaning.
@@ -175,7 +174,7 @@ fn remedy(doubt: &Doubt) -> (&'static str, &'static str) {
         Doubt::Unanswered(reason) if reason.ends_with(withheld) => {
             ("member_unanswered", "add its endpoint to --endpoints")
         }
-        Doubt::Unanswered(reason) if reason.ends_with(LEASES_AT_RISK) => (
+        Doubt::LeasesAtRisk { .. } => (
             "leases_at_risk",
             "if it leads and auth is off, run `etcdctl move-leader`; otherwise give it memory for its database, or compact and defragment it; or accept the risk with --allow-lease-expiry",
         ),
