@@ -60,7 +60,8 @@ impl Name {
         let date = suffix.strip_prefix(['.', '-', '_'])?;
         let is_date = date.len() >= DATE_BYTES_MIN
             && date.bytes().all(|byte| byte.is_ascii_digit() || b".-_T".contains(&byte));
-        number(suffix).map(Name::Numbered).or(is_date.then_some(Name::Dated))
+        // A date grows with time like the number of an earlier release, but its file must stay.
+        if is_date { Some(Name::Dated) } else { number(suffix).map(Name::Numbered) }
     }
 }
 
@@ -153,6 +154,8 @@ mod tests {
         let files = [(".1", 8), (".2", 7), (".3", 6), (".4.gz", 5), ("-20270101", 1)];
         assert_eq!(after_rotation(&files), "a-20270101 a.1 a.1.full a.2 a.3 a.4.gz");
         assert_eq!(after_rotation(&[(".1", 8)]), "a.1 a.1.full");
+        let files = [(".20270101", 1), (".20270102", 2)];
+        assert_eq!(after_rotation(&files), "a.1.full a.20270101 a.20270102");
         let files = [(".1", 1), (".4.full", 6), (".5.full", 7)];
         assert_eq!(after_rotation(&files), "a.1 a.5.full a.6.full");
     }
