@@ -567,6 +567,9 @@ spec:
               migration:
                 description: Moves the data and the clients of a running etcd cluster to this one, or hands this cluster over to etcd, without downtime. Removing it after a migration from etcd is the last step, which raises the cluster version.
                 properties:
+                  allowLeaseExpiry:
+                    description: If true, members of etcd are compared also if their hash takes so long that leases can expire. Otherwise the migration waits.
+                    type: boolean
                   backup:
                     description: 'Where a verified backup is saved before the first member is added. Default: no backup.'
                     properties:
