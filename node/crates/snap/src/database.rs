@@ -38,6 +38,22 @@ impl Snapshotter {
         self.disk.exists(&self.database_path(index)).unwrap_or(true)
     }
 
+    /// Renames the database `db`, so that the log can rebuild it. Returns its new path.
+    ///
+    /// An interrupted rebuild leaves another database that is too old. That must not replace the one
+    /// that was set aside, so there is a second name.
+    pub fn set_database_aside(&self) -> Result<PathBuf, Error> {
+        let database = self.dir.join("db");
+        let mut kept = self.dir.join("db.broken");
+        if self.disk.exists(&kept).unwrap_or(true) {
+            kept = self.dir.join("db.2.broken");
+        }
+        let renamed = self.disk.rename(&database, &kept);
+        renamed.map_err(|source| Error::io("rename", &database, source))?;
+        self.sync_dir()?;
+        Ok(kept)
+    }
+
     /// Creates a receiver for the database of the snapshot at `index`.
     pub fn receive_database(&self, index: u64) -> Result<DatabaseReceiver, Error> {
         let (temporary, file) = self.temporary()?;

@@ -59,7 +59,7 @@ mod zeros;
 
 pub use error::Error;
 pub use index::Reader;
-pub use open::{Recovered, Repair, read, start_snapshot, valid_snapshots};
+pub use open::{Recovered, Repair, is_complete, read, start_snapshot, valid_snapshots};
 pub use record::{Metadata, SnapshotRecord};
 pub use spare::Preallocation;
 pub use write::Wal;

@@ -110,8 +110,7 @@ pub fn valid_snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotRecord
 ///
 /// That is the newest record, which is not always the last one: etcd and earlier versions may write
 /// their own snapshot after they have received a newer one. An abandoned record is passed over only
-/// if its database is missing, because a start from it releases the earlier segments. If the database
-/// is older than that, the member starts from an earlier record whose entries rebuild it.
+/// if its database is missing, because a start from it releases the earlier segments.
 pub fn start_snapshot(
     disk: &dyn Disk,
     dir: &Path,
@@ -119,35 +118,36 @@ pub fn start_snapshot(
 ) -> Result<SnapshotRecord, Error> {
     let newest =
         |records: Vec<SnapshotRecord>| records.into_iter().max_by_key(|record| record.index);
-    let valid = valid_snapshots(disk, dir)?;
-    let record = newest(valid.clone()).unwrap_or_default();
+    let record = newest(valid_snapshots(disk, dir)?).unwrap_or_default();
     if has_database(record.index) {
         return Ok(record);
     }
     let earlier = newest(snapshots(disk, dir, Abandoned::Skip)?);
-    if let Some(earlier) = earlier.filter(|earlier| has_database(earlier.index)) {
-        return Ok(earlier);
-    }
-    let (reached, passed): (Vec<_>, Vec<_>) =
-        valid.into_iter().partition(|record| has_database(record.index));
-    let rebuilds = |start: &SnapshotRecord| {
-        let log = read(disk, dir, start);
-        log.is_ok_and(|log| passed.iter().all(|later| leads_to(start, &log.entries, later)))
-    };
-    Ok(newest(reached).filter(rebuilds).unwrap_or(record))
+    Ok(earlier.filter(|earlier| has_database(earlier.index)).unwrap_or(record))
 }
 
-/// Whether the entries after the snapshot `start` give the database of the snapshot `later`.
+/// Whether the log has every entry from the first, and these turn an empty database into that of each
+/// of its snapshots.
 ///
-/// They do not if that was received, or made by a restore or a recovery: the log then has a gap or
-/// another term at its index. Only etcdutl writes entries up to a restored snapshot, which are the
-/// conf changes of a first start.
-fn leads_to(start: &SnapshotRecord, entries: &[Entry], later: &SnapshotRecord) -> bool {
-    let entries = &entries[..entries.partition_point(|entry| entry.index <= later.index)];
+/// Only an empty database is a safe beginning. Nothing proves that an old one came from this log: a
+/// backup of the cluster's predecessor has the same IDs, and may have the same index and term.
+pub fn is_complete(disk: &dyn Disk, dir: &Path) -> bool {
+    let Ok(log) = read(disk, dir, &SnapshotRecord::default()) else { return false };
+    valid_snapshots(disk, dir)
+        .is_ok_and(|records| records.iter().all(|record| leads_to(&log.entries, record)))
+}
+
+/// Whether the entries from the first one on give the database of a snapshot.
+///
+/// They do not if that was received, or made by a restore, a mirror or a recovery: the log then has a
+/// gap or another term at its index. Only etcdutl writes entries up to a restored snapshot, which are
+/// the conf changes of a first start.
+fn leads_to(entries: &[Entry], snapshot: &SnapshotRecord) -> bool {
+    let entries = &entries[..entries.partition_point(|entry| entry.index <= snapshot.index)];
     let is_normal = |entry: &Entry| entry.entry_type == i32::from(EntryType::EntryNormal);
-    later.index <= start.index
-        || entries.last().is_some_and(|last| (last.index, last.term) == (later.index, later.term))
-            && (start.index > 0 || entries.iter().any(is_normal))
+    let is_at_snapshot = |last: &Entry| (last.index, last.term) == (snapshot.index, snapshot.term);
+    snapshot.index == 0
+        || entries.last().is_some_and(is_at_snapshot) && entries.iter().any(is_normal)
 }
 
 /// What to do with the record of a received snapshot that never took effect: the process ended

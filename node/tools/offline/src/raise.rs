@@ -87,6 +87,9 @@ fn open(
     snapshotter: &Snapshotter,
 ) -> Result<(Applier, Committer)> {
     let path = survivor.paths.database();
+    if survivor.is_database_stale {
+        snapshotter.set_database_aside()?;
+    }
     if survivor.database != path {
         disk.rename(&survivor.database, &path)
             .and_then(|()| disk.sync_dir(&survivor.paths.snap()))

@@ -241,6 +241,9 @@ fn write(
         size(copy.bytes),
         shown(&to)
     );
+    if now.is_database_stale {
+        text.push_str("rebuilt    the database from the log, because it was too old; its file now ends in .broken\n");
+    }
     let _ = writeln!(
         text,
         "recovered  member {} is the only member of cluster {:x}; its last entry is {}",
@@ -682,6 +685,13 @@ mod tests {
             wal.save_snapshot(&record).and_then(|()| wal.close()).expect("saved");
             if is_missing {
                 disk.remove_file(&paths.database()).expect("the database exists");
+            } else {
+                // A database of another history, which lacks the keys of its entries.
+                let (_, mut writer, mut committer) =
+                    Backend::open(disk.clone(), &paths.database(), backend::Options::default())
+                        .expect("a database");
+                writer.end_entry(6, 1);
+                committer.commit().expect("committed");
             }
             run(&disk, &options_for(&[&paths], id("a")), SPACE).expect("the log has all entries");
             assert_eq!(data(&disk, &paths).0, 6);

@@ -71,6 +71,8 @@ pub struct Survey {
     /// The file with the data: the database, or a received one that is not installed yet.
     pub database: PathBuf,
     pub database_bytes: u64,
+    /// Whether that file is too old for the log, which rebuilds the database without it.
+    pub is_database_stale: bool,
     /// Whether clients have written keys through the v2 API, which the database does not have.
     pub has_v2_keys: bool,
 }
@@ -197,6 +199,8 @@ pub(crate) fn read(
         Err(_) => !is_empty || index == 0 || snapshotter.may_have_database(index),
     };
     let snapshot = wal::start_snapshot(&*disk, &wal_dir, has_database)?;
+    let rebuilds = !has_database(snapshot.index) && wal::is_complete(&*disk, &wal_dir);
+    let snapshot = if rebuilds { SnapshotRecord::default() } else { snapshot };
     let log = wal::read(&*disk, &wal_dir, &snapshot)?;
     let member = MemberId(log.metadata.node_id);
     let cluster = log.metadata.cluster_id;
@@ -222,6 +226,9 @@ pub(crate) fn read(
     }
     membership::store::check_not_newer(&backend.view())
         .map_err(|error| Error::Membership(path.clone(), error))?;
+    if rebuilds {
+        return Ok(Survey { is_database_stale: true, ..of_complete_log(paths, log) });
+    }
     let applied = backend.committed();
     if applied.index < snapshot.index {
         return Err(Error::DatabaseBehind {
@@ -262,11 +269,12 @@ pub(crate) fn read(
         alarms: alarms(&view)?,
         database: path,
         database_bytes: backend.size_bytes(),
+        is_database_stale: false,
         has_v2_keys: reconciled.has_v2_keys,
     })
 }
 
-/// The state of a member whose database is empty or missing, and follows from the log.
+/// The state of a member whose database is empty, missing or stale, and follows from the log.
 fn of_complete_log(paths: &Paths, log: wal::Recovered) -> Survey {
     let mut members = BTreeMap::new();
     let mut removed = BTreeSet::new();
@@ -287,6 +295,7 @@ fn of_complete_log(paths: &Paths, log: wal::Recovered) -> Survey {
         alarms: Vec::new(),
         database: paths.database(),
         database_bytes: 0,
+        is_database_stale: false,
         has_v2_keys: false,
     }
 }

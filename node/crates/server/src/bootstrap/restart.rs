@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use apply::Applier;
+use backend::Backend;
 use jiff::Timestamp;
 use marks::mark;
 use membership::{Cluster, History, Membership};
@@ -21,6 +22,7 @@ use crate::bootstrap::first_start::write_bootstrap;
 use crate::bootstrap::install_database::adopt_received_database;
 use crate::bootstrap::{force_new_cluster, index, members};
 use crate::config::Config;
+use crate::index_cache;
 
 pub(super) fn restart(
     disk: &Arc<dyn Disk>,
@@ -31,7 +33,10 @@ pub(super) fn restart(
     let snap_dir = config.storage.snap_dir();
     let snapshotter = Snapshotter::new(disk.clone(), &snap_dir);
     let has_database = |index| index <= applied || snapshotter.may_have_database(index);
-    let last = wal::start_snapshot(disk.as_ref(), &config.storage.wal_dir(), has_database)?;
+    let wal_dir = config.storage.wal_dir();
+    let newest = wal::start_snapshot(disk.as_ref(), &wal_dir, has_database)?;
+    let rebuilds = !has_database(newest.index) && wal::is_complete(disk.as_ref(), &wal_dir);
+    let last = if rebuilds { wal::SnapshotRecord::default() } else { newest };
     if exists(disk, &snap_dir)? {
         snapshotter.clean_up()?;
     } else if last.index == 0 {
@@ -44,11 +49,12 @@ pub(super) fn restart(
     // the other one comes to depend on it. Opening the log syncs the record of a received database.
     // An entry is applied only after its sync.
     let (mut wal, mut on_disk) =
-        Wal::open_durable_to(disk.clone(), &config.storage.wal_dir(), last.clone(), applied)
-            .map_err(|error| match error {
+        Wal::open_durable_to(disk.clone(), &wal_dir, last.clone(), applied).map_err(|error| {
+            match error {
                 wal::Error::Behind { last, durable } => log_behind(config, last, durable),
                 error => error.into(),
-            })?;
+            }
+        })?;
     if let Some(repair) = &on_disk.repaired {
         tracing::warn!(
             path = %repair.file.display(),
@@ -58,6 +64,9 @@ pub(super) fn restart(
         );
     }
     wal.set_unsafe_no_fsync(config.storage.unsafe_no_fsync);
+    if rebuilds {
+        prepare_rebuild(disk, config, &snapshotter)?;
+    }
     adopt_received_database(disk, config, &snapshotter, last.index)?;
     let id = MemberId(on_disk.metadata.node_id);
     let cluster_id = on_disk.metadata.cluster_id;
@@ -169,6 +178,30 @@ pub(super) fn restart(
         source: Source::Database,
         loaded_cache,
     })
+}
+
+/// Sets aside a database that is older than the last snapshot, so that the log is applied to an
+/// empty one. Fails for a database that is damaged or in use.
+fn prepare_rebuild(
+    disk: &Arc<dyn Disk>,
+    config: &Config,
+    snapshotter: &Snapshotter,
+) -> Result<(), Error> {
+    let db = config.storage.database_path();
+    index_cache::Files::new(disk.clone(), config.storage.clone()).remove_index();
+    let metadata = disk.metadata(&db).map_err(Error::io("access", &db))?;
+    if metadata.is_none_or(|metadata| metadata.len == 0) {
+        tracing::warn!(path = %db.display(), "the database is missing or empty; rebuilding it from the log");
+        return Ok(());
+    }
+    let (backend, _, _) = Backend::open(disk.clone(), &db, backend::Options::default())?;
+    let kept = snapshotter.set_database_aside()?;
+    tracing::warn!(
+        applied = backend.committed_index(),
+        kept = %kept.display(),
+        "the database is too old for the log; rebuilding it from the log. To go back to a backup, restore that instead of copying it"
+    );
+    Ok(())
 }
 
 /// The error for a log that ends at `last`, before the applied index of the database.
@@ -472,7 +505,7 @@ mod tests {
     #[test]
     fn a_complete_log_rebuilds_a_stale_empty_or_missing_database() {
         let db = config().storage.database_path();
-        for (loss, snapshot, applied) in [("stale", 20, 25), ("empty", 0, 0), ("missing", 0, 0)] {
+        for loss in ["stale", "empty", "missing"] {
             let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
             let mut bootstrapped = new_member(&disk);
             bootstrapped.wal.save(None, &entries(2..=60, 1)).expect("a write");
@@ -489,8 +522,15 @@ mod tests {
                 disk.open(&db, platform::OpenMode::Create).expect("a file");
             }
             let recovered = restart(&disk).expect(loss).recovered;
-            assert_eq!((recovered.snapshot_index, recovered.applied), (snapshot, applied));
-            assert_eq!(recovered.entries.len() as u64, 60 - snapshot, "{loss}");
+            assert_eq!((recovered.snapshot_index, recovered.applied), (0, 0), "{loss}");
+            assert_eq!(recovered.entries.len(), 60, "{loss}");
+            if loss == "stale" {
+                // A rebuild that is repeated does not replace the file that was set aside.
+                restart(&disk).expect("a second start");
+                let kept = db.with_file_name("db.broken");
+                let opened = Backend::open(disk.clone(), &kept, backend::Options::default());
+                assert_eq!(opened.expect("the stale database").0.committed_index(), 25);
+            }
         }
     }
 
@@ -505,6 +545,11 @@ mod tests {
         }
         drop(bootstrapped);
         assert_database_behind(&disk);
+
+        // Nor from the backup, although its index is beyond that snapshot.
+        received_database(&disk, &config().storage.database_path(), 25);
+        let refused = restart(&disk).err().expect("a refusal");
+        assert!(matches!(refused, Error::DatabaseBehind { applied: 25, .. }), "{refused}");
     }
 
     #[test]
