@@ -116,7 +116,7 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "pre-vote" Bool, "true", "Enable the raft Pre-Vote algorithm.";
     "auto-compaction-retention" Text, "0", "Auto compaction retention length. 0 means disable auto compaction.";
     "auto-compaction-mode" Text, "periodic", "Interpret 'auto-compaction-retention' one of: periodic|revision.";
-    "v2-deprecation" Text, "write-only", "With write-only-drop-data, drop keys of the v2 API, which otherwise stop the member. Other values have no effect.";
+    "v2-deprecation" Text, "write-only", "With write-only-drop-data, drop keys of the v2 API, which otherwise stop a learner and a start on etcd's directory. Other values have no effect.";
     "discovery-srv" Text, "", "DNS domain whose SRV records list the members of the new cluster, in place of --initial-cluster.";
     "discovery-srv-name" Text, "", "Suffix of the service name of the SRV records.";
     "discovery-fallback" Text, "exit", "Expected behavior when discovery services fails.";

@@ -21,7 +21,7 @@ use raftpb::conf::decode_conf_change;
 use raftpb::{ConfChangeType, ConfState, Entry, EntryType, Snapshot};
 
 use crate::legacy::{self, LegacyRequest};
-use crate::{Change, Error, Member, MemberId, Membership, V2Keys, store, v2store};
+use crate::{Change, Error, Member, MemberId, Membership, store, v2store};
 
 type Members = BTreeMap<MemberId, Member>;
 
@@ -43,8 +43,6 @@ pub struct Reconciled {
     pub membership: Membership,
     /// What was wrong in the database, one sentence each.
     pub corrections: Vec<String>,
-    /// Whether keys of the v2 API may exist at the end of the log. They are not served.
-    pub has_v2_keys: bool,
 }
 
 impl Membership {
@@ -63,14 +61,12 @@ impl Membership {
                 _ => members_at_snapshot(self, &conf_state, v2_store.as_ref())?,
             },
             removed: BTreeSet::new(),
-            v2_keys: V2Keys::default(),
         };
         if let Some(v2_store) = v2_store {
             replay.removed.extend(v2_store.removed);
-            replay.v2_keys = v2_store.keys;
         }
         let added_later = replay.run(history);
-        let Replay { mut members, mut removed, v2_keys, .. } = replay;
+        let Replay { mut members, mut removed, .. } = replay;
 
         members.retain(|id, _| self.member(*id).is_some() || !self.is_removed(*id));
         // Before version 3.6, etcd may never change a record of the bucket after it has created it.
@@ -92,11 +88,7 @@ impl Membership {
         removed.extend(listed.filter(|id| !added_later.contains(id)));
         removed.retain(|id| !members.contains_key(id));
         let membership = self.with_members(members, removed);
-        Ok(Reconciled {
-            corrections: corrections(self, &membership, &conf_state),
-            membership,
-            has_v2_keys: !v2_keys.is_empty(),
-        })
+        Ok(Reconciled { corrections: corrections(self, &membership, &conf_state), membership })
     }
 
     /// Writes the members and raft's configuration where the database differs. Returns whether it
@@ -186,7 +178,6 @@ struct Replay<'a> {
     members: Members,
     /// According to the snapshot and the entries so far.
     removed: BTreeSet<MemberId>,
-    v2_keys: V2Keys,
 }
 
 /// An entry that concerns the members.
@@ -201,7 +192,7 @@ impl Replay<'_> {
         let events: Vec<(u64, Event)> = history
             .entries
             .iter()
-            .filter_map(|entry| Some((entry.index, self.event(entry)?)))
+            .filter_map(|entry| Some((entry.index, Self::event(entry)?)))
             .collect();
         let published: BTreeSet<MemberId> = events
             .iter()
@@ -230,7 +221,7 @@ impl Replay<'_> {
         later
     }
 
-    fn event(&mut self, entry: &Entry) -> Option<Event> {
+    fn event(entry: &Entry) -> Option<Event> {
         if entry.entry_type != i32::from(EntryType::EntryNormal) {
             let change = decode_conf_change(entry).ok()?;
             return Change::decode(&change).ok().map(Event::Change);
@@ -249,7 +240,6 @@ impl Replay<'_> {
             },
             Err(_) => api::etcdserverpb::RequestV2::decode(entry.data.clone()).ok()?,
         };
-        self.v2_keys.apply(&request);
         match legacy::read(&request).ok()? {
             LegacyRequest::Attributes { id, name, client_urls } => {
                 Some(Event::Published { id, name, client_urls })

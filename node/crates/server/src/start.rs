@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use apply::Applier;
 use backend::Committer;
 use marks::{Limit, mark};
-use membership::Membership;
+use membership::{Membership, V2Keys};
 use parking_lot::Mutex;
 use platform::{Clock, Disk, RealRng, Rng as _};
 use rafthttp::ClusterId;
@@ -129,6 +129,7 @@ pub fn start(
         committer,
         source,
         loaded_cache,
+        v2_keys,
     } = bootstrapped;
     log_cluster(&applier.cluster().get(), source, recovered.hard_state.commit);
     warn_of_request_size(&config.requests);
@@ -136,7 +137,7 @@ pub fn start(
     let last_snapshot = recovered.snapshot_index;
     let applied_bytes = snapshots::applied_bytes(&recovered);
     let needs_snapshot = applier.log_needs_snapshot(&recovered.entries);
-    let v2_keys = crate::v2_keys::Written::after(&recovered.entries);
+    crate::v2_keys::take_over(surroundings.disk.as_ref(), &config.storage);
 
     let shared = Shared::new(id, cluster_id, &config, &applier, &recovered, surroundings)?;
     let checker = reconfig_checker(&config.cluster, &config.raft, &shared);
@@ -413,8 +414,9 @@ fn start_applier(
     shared: &Shared,
     applier: Applier,
     snapshots: Snapshots,
-    v2_keys: crate::v2_keys::Written,
+    v2_keys: V2Keys,
 ) -> io::Result<(Loop, UnboundedReceiver<(u64, Reply)>)> {
+    shared.lifecycle.set_has_v2_keys(!v2_keys.is_empty());
     let (no_space, no_space_replies) = tokio::sync::mpsc::unbounded_channel();
     let applier_loop = ApplierLoop {
         applier,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use backend::{Applied, Backend, Bucket, View};
-use membership::{Change, History, Member, MemberId, Membership};
+use membership::{Change, History, Member, MemberId, Membership, V2Keys};
 use platform::{Disk, OpenMode};
 use prost::Message as _;
 use raftpb::conf::decode_conf_change;
@@ -247,6 +247,7 @@ pub(crate) fn read(
         .and_then(|stored| stored.reconcile(&view, &history))
         .map_err(|error| Error::Membership(path.clone(), error))?;
     let membership = reconciled.membership;
+    let has_v2_keys = !V2Keys::after(&membership, history.snapshot, &log.entries).is_empty();
     let mut members = membership.members().map(|member| (member.id, member.clone())).collect();
     let mut removed = membership.removed().collect();
     let committed = log.hard_state.commit;
@@ -270,7 +271,7 @@ pub(crate) fn read(
         database: path,
         database_bytes: backend.size_bytes(),
         is_database_stale: false,
-        has_v2_keys: reconciled.has_v2_keys,
+        has_v2_keys,
     })
 }
 
@@ -280,6 +281,10 @@ fn of_complete_log(paths: &Paths, log: wal::Recovered) -> Survey {
     let mut removed = BTreeSet::new();
     for entry in log.entries.iter().filter(|entry| entry.index <= log.hard_state.commit) {
         change(entry, &mut members, &mut removed);
+    }
+    let mut v2_keys = V2Keys::default();
+    for entry in &log.entries {
+        v2_keys.apply_entry(entry);
     }
     Survey {
         paths: paths.clone(),
@@ -296,7 +301,7 @@ fn of_complete_log(paths: &Paths, log: wal::Recovered) -> Survey {
         database: paths.database(),
         database_bytes: 0,
         is_database_stale: false,
-        has_v2_keys: false,
+        has_v2_keys: !v2_keys.is_empty(),
     }
 }
 

@@ -30,6 +30,7 @@ use crate::background::compactor::Compactor;
 use crate::config::AutoCompaction;
 use crate::loops::raft_client::{RaftClient, Reply};
 use crate::member::Member;
+use crate::v2_keys;
 
 /// The pause between two attempts to publish this member.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
@@ -57,6 +58,7 @@ pub fn start(
     spawn(member, versions::end_downgrades(m(), c()));
     spawn(member, raise_no_space(m(), c(), no_space));
     spawn(member, sync_watchers(m()));
+    spawn(member, report_v2_keys(m()));
     spawn(member, corrupt::check_periodically(m(), c()));
     spawn(member, corrupt::check_compactions(m(), c()));
     spawn(member, repair::watch_for_damage(m()));
@@ -141,6 +143,10 @@ async fn publish(member: Arc<Member>, raft_client: Arc<RaftClient>) {
             member.propose_own(&raft_client, request).await
         };
         match published.await {
+            // The member has caught up, so it has also applied the deletions of keys.
+            Ok(_) if refuses_v2_keys(&member) => {
+                return member.lifecycle.fatal(v2_keys::WouldDrop.to_string());
+            }
             Ok(_) => {
                 tracing::info!(
                     local_member_id = %member.id,
@@ -157,6 +163,20 @@ async fn publish(member: Arc<Member>, raft_client: Arc<RaftClient>) {
         }
         tokio::time::sleep(PUBLISH_PAUSE).await;
     }
+}
+
+/// Whether this member ends instead of serving. A voter never does, because the quorum may need it.
+fn refuses_v2_keys(member: &Member) -> bool {
+    let cluster = member.state.get().cluster.get();
+    let is_learner = cluster.member(member.id).is_some_and(|own| own.is_learner);
+    let has_keys = *member.lifecycle.has_v2_keys().borrow();
+    is_learner && has_keys && !member.config.storage.may_drop_v2_keys
+}
+
+/// Logs keys of the v2 API, once the member serves.
+async fn report_v2_keys(member: Arc<Member>) {
+    let _ = member.lifecycle.published().wait_for(|done| *done).await;
+    v2_keys::report(member.lifecycle.has_v2_keys(), &member.config.storage).await;
 }
 
 /// Demotes the lessor when this member is not the leader any more: only the leader expires leases.

@@ -2,6 +2,7 @@
 
 use apply::Applier;
 use backend::Committer;
+use membership::V2Keys;
 use raftnode::Recovered;
 use raftpb::MemberId;
 use snap::Snapshotter;
@@ -22,6 +23,8 @@ pub struct Bootstrapped {
     pub source: Source,
     /// The cache from which the index was loaded.
     pub loaded_cache: Option<LoadedCache>,
+    /// The keys of the v2 API at the applied index.
+    pub v2_keys: V2Keys,
 }
 
 /// The source of the list of members at the start.

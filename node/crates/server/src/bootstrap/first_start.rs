@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use apply::Applier;
 use backend::Committer;
-use membership::{Cluster, Membership};
+use membership::{Cluster, Membership, V2Keys};
 use platform::Disk;
 use raftnode::Recovered;
 use raftpb::HardState;
@@ -37,6 +37,7 @@ pub(super) fn first_start(
             created.keep();
             Ok(Bootstrapped {
                 loaded_cache: None,
+                v2_keys: V2Keys::default(),
                 id,
                 cluster_id,
                 wal,

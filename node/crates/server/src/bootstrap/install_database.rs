@@ -72,8 +72,7 @@ pub(crate) struct CheckedDatabase {
 /// membership.
 ///
 /// # Errors
-/// The file is damaged, belongs to another snapshot, or has other members than the snapshot; or
-/// the snapshot has keys of the v2 API.
+/// The file is damaged, belongs to another snapshot, or has other members than the snapshot.
 pub(crate) fn check_received(
     disk: &Arc<dyn Disk>,
     config: &Config,
@@ -83,11 +82,7 @@ pub(crate) fn check_received(
 ) -> Result<(CheckedDatabase, Membership), Error> {
     let database = open_received(disk, config, received, arrived, snapshot.index())?;
     let reconciled = members::of_received(&database.writer.view(), &database.stored, snapshot);
-    let reconciled = reconciled.map_err(unusable(received))?;
-    if reconciled.has_v2_keys {
-        crate::v2_keys::allow_drop(&config.storage, &database.stored)?;
-    }
-    Ok((database, reconciled.membership))
+    Ok((database, reconciled.map_err(unusable(received))?.membership))
 }
 
 fn open_received(

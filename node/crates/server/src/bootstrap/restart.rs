@@ -6,7 +6,7 @@ use apply::Applier;
 use backend::Backend;
 use jiff::Timestamp;
 use marks::mark;
-use membership::{Cluster, History, Membership};
+use membership::{Cluster, History, Membership, V2Keys};
 use platform::Disk;
 use raftnode::Recovered;
 use raftpb::{HardState, MemberId};
@@ -101,6 +101,7 @@ pub(super) fn restart(
             committer,
             source: Source::Flags,
             loaded_cache: None,
+            v2_keys: V2Keys::default(),
         });
     }
     let last_index = on_disk.entries.last().map_or(last.index, |entry| entry.index);
@@ -129,9 +130,12 @@ pub(super) fn restart(
             db: config.storage.database_path(),
         });
     }
-    if reconciled.has_v2_keys {
-        crate::v2_keys::allow_drop(&config.storage, &reconciled.membership)?;
+    let v2_keys_after = |entries| V2Keys::after(&reconciled.membership, history.snapshot, entries);
+    if !v2_keys_after(&on_disk.entries).is_empty() {
+        crate::v2_keys::allow_start(disk.as_ref(), &config.storage)?;
     }
+    let applied_count = on_disk.entries.partition_point(|entry| entry.index <= applied);
+    let v2_keys = v2_keys_after(&on_disk.entries[..applied_count]);
     // A snapshot at the applied index needs no further commit.
     committer.sync_last_commit()?;
     if members::store(&reconciled, &mut writer)? {
@@ -177,6 +181,7 @@ pub(super) fn restart(
         committer,
         source: Source::Database,
         loaded_cache,
+        v2_keys,
     })
 }
 

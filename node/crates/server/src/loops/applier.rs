@@ -29,6 +29,7 @@ use std::time::{Duration, Instant};
 use apply::Response;
 use failpoint::failpoint;
 use marks::{Limit, mark};
+use membership::V2Keys;
 use platform::Clock;
 use raftnode::ConfResult;
 use raftpb::{Entry, Snapshot};
@@ -46,7 +47,6 @@ use crate::metrics::stats::Stats;
 use crate::state::CurrentState;
 use crate::state::peer_diagnostics::PeerDiagnostics;
 use crate::state::progress::RaftProgress;
-use crate::v2_keys;
 
 /// After this number of entries the applied index and the responses are published, also within a
 /// batch. After a restart one batch may contain the whole log, and raft must see that entries are
@@ -91,7 +91,8 @@ pub(crate) struct ApplierLoop {
     /// Limits the log lines about requests that have failed.
     pub(crate) failed_requests: LogWindow,
     pub audit: Option<Arc<audit::Log>>,
-    pub v2_keys: v2_keys::Written,
+    /// At the applied index.
+    pub v2_keys: V2Keys,
 }
 
 impl ApplierLoop {
@@ -143,10 +144,6 @@ impl ApplierLoop {
             if let Flow::Stop = self.apply(part, inbox)? {
                 return Ok(Flow::Stop);
             }
-        }
-        if self.v2_keys.take() {
-            v2_keys::allow_drop(&self.snapshots.config, &self.applier.cluster().get())
-                .map_err(|error| error.to_string())?;
         }
         Ok(Flow::Continue)
     }
@@ -221,8 +218,9 @@ impl ApplierLoop {
             }
             began = ended;
             self.snapshots.applied_bytes += entry.data.len() as u64;
-            if outcome.ignored.is_some() {
-                self.v2_keys.note(entry);
+            if outcome.ignored.is_some() || outcome.hints.version_changed {
+                self.v2_keys.apply_entry(entry);
+                self.lifecycle.set_has_v2_keys(!self.v2_keys.is_empty());
             }
             self.follow(outcome);
         }
@@ -308,6 +306,8 @@ impl ApplierLoop {
         in_progress.store(1, Ordering::Relaxed);
         let applied = self.snapshots.install(&mut self.applier, snapshot, &self.state)?;
         in_progress.store(0, Ordering::Relaxed);
+        self.v2_keys = V2Keys::after(&self.applier.cluster().get(), snapshot, &[]);
+        self.lifecycle.set_has_v2_keys(!self.v2_keys.is_empty());
         // The snapshot may replace the entry that sets the cluster version.
         self.storage_version.is_due = true;
         self.compaction.on_installed(self.applier.mvcc());
@@ -319,7 +319,10 @@ impl ApplierLoop {
     /// an own snapshot, updates the schema version of the database.
     fn steps(&mut self) -> Result<(), String> {
         self.compaction.step(&mut self.applier)?;
-        self.snapshots.step(&self.applier)?;
+        // A snapshot drops the keys, and a learner that ends for them would not find them again.
+        if self.v2_keys.is_empty() || self.lifecycle.is_published() {
+            self.snapshots.step(&self.applier)?;
+        }
         // The storage version shows that etcd of this version can start, which needs the snapshot.
         if !self.snapshots.is_waiting() {
             self.storage_version.step(&mut self.applier)?;

@@ -18,6 +18,7 @@ pub struct Lifecycle {
     is_published: AtomicBool,
     published: watch::Sender<bool>,
     version_decided: watch::Sender<bool>,
+    has_v2_keys: watch::Sender<bool>,
     /// The peers that have applied the removal of this member.
     removal_known: watch::Sender<BTreeSet<MemberId>>,
     /// The reason, once the member must stop.
@@ -52,6 +53,7 @@ impl Lifecycle {
             is_published: AtomicBool::new(false),
             published: watch::Sender::new(false),
             version_decided: watch::Sender::new(false),
+            has_v2_keys: watch::Sender::new(false),
             removal_known: watch::Sender::default(),
             stopping: watch::Sender::new(None),
             has_failed: AtomicBool::new(false),
@@ -83,6 +85,16 @@ impl Lifecycle {
     /// Becomes true when the cluster version is decided.
     pub(crate) fn version_decided(&self) -> watch::Receiver<bool> {
         self.version_decided.subscribe()
+    }
+
+    /// Records whether keys of the v2 API may exist at the applied index.
+    pub(crate) fn set_has_v2_keys(&self, has_keys: bool) {
+        self.has_v2_keys.send_if_modified(|had| std::mem::replace(had, has_keys) != has_keys);
+    }
+
+    /// Whether keys of the v2 API may exist at the applied index.
+    pub(crate) fn has_v2_keys(&self) -> watch::Receiver<bool> {
+        self.has_v2_keys.subscribe()
     }
 
     /// This peer has applied the removal of this member.

@@ -337,25 +337,6 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_with_keys_of_the_v2_api_is_accepted_only_if_they_may_be_dropped() {
-        let member =
-            r#"{"Children":{"raftAttributes":{"Value":"{\"peerURLs\":[\"http://a:1\"]}"}}}"#;
-        let cluster = format!(r#"{{"Children":{{"members":{{"Children":{{"a":{member}}}}}}}}}"#);
-        let keys = r#"{"Children":{"key":{"Value":"1","Children":null}}}"#;
-        let store = format!(r#"{{"Root":{{"Children":{{"0":{cluster},"1":{keys}}}}}}}"#);
-        let snapshot = Snapshot { data: store.into(), ..snapshot() };
-        for may_drop in [false, true] {
-            let (disk, mut received) = received_databases(|_| Ok(u64::MAX));
-            received.config.storage.may_drop_v2_keys = may_drop;
-            let mut incoming = received.receive(INDEX).expect("enough space");
-            received.write(&mut incoming, &database(INDEX, |_| ())).expect("enough space");
-            let result = received.finish(incoming, &snapshot, LOCAL);
-            let is_refused = matches!(result, Err(Rejected::Unusable(bootstrap::Error::V2Keys(_))));
-            assert_eq!((is_refused, files(&disk).is_empty()), (!may_drop, !may_drop), "{result:?}");
-        }
-    }
-
-    #[test]
     fn a_database_stays_until_raft_has_decided() {
         let (disk, received) = received_databases(|_| Ok(u64::MAX));
         let good = database(INDEX, |_| ());

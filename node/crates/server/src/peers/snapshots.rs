@@ -168,10 +168,7 @@ impl SnapshotWriter for Receiving {
                 databases.finish(receiver, &snapshot, id).inspect_err(|rejected| {
                     // As at the entry that raises the version. Otherwise the leader would send its
                     // whole database again and again.
-                    if let Rejected::Unusable(
-                        bootstrap::Error::ReceivedNewer(_) | bootstrap::Error::V2Keys(_),
-                    ) = rejected
-                    {
+                    if let Rejected::Unusable(bootstrap::Error::ReceivedNewer(_)) = rejected {
                         lifecycle.fatal(rejected.to_string());
                     }
                 })

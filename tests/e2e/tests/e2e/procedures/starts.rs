@@ -124,7 +124,7 @@ fn assert_stopped_by_v2_keys(world: &mut World, index: usize) {
 }
 
 #[test]
-fn keys_of_the_v2_api_stop_a_member_until_they_are_deleted_or_given_up() {
+fn keys_of_the_v2_api_stop_a_takeover_and_a_learner_but_no_voter() {
     let runs = [
         Etcd3_5_35.with(&["--enable-v2", "--snapshot-count=2"]),
         Etcd3_5_35.with(&["--enable-v2"]),
@@ -155,9 +155,38 @@ fn keys_of_the_v2_api_stop_a_member_until_they_are_deleted_or_given_up() {
     request_v2(&mut world, "DELETE /v2/keys/old?recursive=true", "delete");
     world.agree();
     world.exchange(1, Quorate.plain());
-    // A key that is written while the member runs.
+
+    // A voter goes on with a key that is written while it runs, also after a crash.
     world.lead(0);
     request_v2(&mut world, "PUT /v2/keys/new?value=1", "set");
+    world.until("the error", |world| {
+        let log = world.nodes[1].member.log_text();
+        log.contains("which this member does not serve or keep").then_some(()).ok_or(log)
+    });
+    world.nodes[1].member.kill();
+    world.spawn(1);
+    world.agree();
+
+    // A learner does not, until the key is deleted, which is not in the log that it starts with.
+    world.lead(0);
+    let learner = world.add(0, Quorate.plain());
+    for _ in 0..2 {
+        world.spawn(learner);
+        assert_stopped_by_v2_keys(&mut world, learner);
+    }
+    let learner_node = world.nodes.pop().expect("the learner");
+    request_v2(&mut world, "DELETE /v2/keys/new", "delete");
+    world.nodes.push(learner_node);
+    world.spawn(learner);
+    world.agree();
+
+    // etcd has had the directory in between, so this is a takeover again.
+    world.exchange(1, runs[1].clone());
+    request_v2(&mut world, "PUT /v2/keys/last?value=1", "set");
+    world.write(1);
+    world.agree();
+    world.nodes[1].member.terminate();
+    world.start_as(1, Quorate.plain());
     assert_stopped_by_v2_keys(&mut world, 1);
 }
 
