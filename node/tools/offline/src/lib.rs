@@ -28,6 +28,7 @@ pub mod survey;
 use anyhow::Result;
 use clap::{CommandFactory as _, Parser, Subcommand};
 
+pub use raise::RECOVERING_FILE;
 pub use survey::{Paths, Survey, survey};
 
 /// Commands for the data directory of a stopped member.

@@ -12,8 +12,11 @@
 //! ```
 //!
 //! The hard state that commits the snapshot and the removals is the last write. Until then the member
-//! is not alone, so an interrupted recovery is run again, and the member cannot serve without it.
+//! is not alone, so an interrupted recovery can be run again. But its former peers could return, and
+//! it would follow them with another revision. So [`RECOVERING_FILE`] exists from before the first
+//! write until after the last, and no member starts next to it.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,12 +25,15 @@ use apply::Applier;
 use apply::quota::Quota;
 use backend::{Backend, Committer};
 use membership::{Cluster, ForcedLog, History, Membership};
-use platform::Disk;
+use platform::{Disk, OpenMode};
 use raftpb::{Entry, HardState, Snapshot, SnapshotMetadata};
 use snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
 
-use crate::survey::Survey;
+use crate::survey::{Paths, Survey};
+
+/// The empty file in the directory `member` that marks a recovery that has not ended.
+pub const RECOVERING_FILE: &str = "recovering";
 
 /// Changes stay in memory until this many entries are applied, or entries of this size.
 const COMMIT_ENTRIES: usize = 1000;
@@ -50,6 +56,7 @@ pub(crate) fn write(
     let kept = &survivor.log.entries[..alone.kept];
     let index = kept.last().map_or(survivor.snapshot.index, |entry| entry.index) + 1;
     let term = alone.hard_state.term + 1;
+    begin(disk, &survivor.paths)?;
     let snapshotter = Snapshotter::new(disk.clone(), &survivor.paths.snap());
     let (mut applier, mut committer) = open(disk, survivor, &snapshotter)?;
 
@@ -77,7 +84,41 @@ pub(crate) fn write(
     let last_index = index + entries.len() as u64;
     wal.save(Some(&HardState { term, vote: 0, commit: last_index }), &entries)?;
     wal.close()?;
+    end(disk, &survivor.paths)?;
     Ok(Raised { revision, last_index })
+}
+
+/// Ends a recovery that was interrupted after its last write, if there is one. Returns whether
+/// there was.
+pub(crate) fn complete(disk: &Arc<dyn Disk>, survivor: &Survey) -> Result<bool> {
+    let marker = marker(&survivor.paths);
+    if !disk.exists(&marker).with_context(|| format!("cannot access {}", marker.display()))? {
+        return Ok(false);
+    }
+    // That write may not be synced yet.
+    let (wal, _) = Wal::open(disk.clone(), &survivor.paths.wal(), survivor.snapshot.clone())?;
+    wal.close()?;
+    end(disk, &survivor.paths)?;
+    Ok(true)
+}
+
+fn begin(disk: &Arc<dyn Disk>, paths: &Paths) -> Result<()> {
+    let marker = marker(paths);
+    disk.open(&marker, OpenMode::Create)
+        .and_then(|file| file.sync_all())
+        .and_then(|()| disk.sync_dir(&paths.data_dir.join("member")))
+        .with_context(|| format!("cannot create {}", marker.display()))
+}
+
+fn end(disk: &Arc<dyn Disk>, paths: &Paths) -> Result<()> {
+    let marker = marker(paths);
+    disk.remove_file(&marker)
+        .and_then(|()| disk.sync_dir(&paths.data_dir.join("member")))
+        .with_context(|| format!("cannot remove {}", marker.display()))
+}
+
+fn marker(paths: &Paths) -> PathBuf {
+    paths.data_dir.join("member").join(RECOVERING_FILE)
 }
 
 /// Opens the database as a member does at its start.

@@ -202,8 +202,13 @@ fn write(
     })?;
 
     if alone.forced.is_empty() && alone.hard_state == now.log.hard_state {
+        let change = if raise::complete(disk, &now)? {
+            "An interrupted recovery had written everything, and the member can start now"
+        } else {
+            "Nothing was changed"
+        };
         return Ok(format!(
-            "Nothing to do: member {} is already the only member of cluster {:x}. Nothing was changed.\n",
+            "Nothing to do: member {} is already the only member of cluster {:x}. {change}.\n",
             now.member, now.cluster
         ));
     }
@@ -228,7 +233,7 @@ fn write(
     let now_us = i64::try_from(unix_time.as_micros()).unwrap_or(i64::MAX);
     let raised = raise::write(disk, &now, &alone, wal, now_us).with_context(|| {
         format!(
-            "the recovery is not complete, so do not start the member; run the command again, or put back the copy in {}",
+            "the recovery is not complete, so the member does not start; run the command again, or put back the copy in {}",
             to.display()
         )
     })?;
@@ -618,7 +623,11 @@ mod tests {
             assert_eq!(after.members[0].id, id("a"));
             let copy = Paths { data_dir: "/a.before-recover-7".into(), wal_dir: None };
             assert_eq!(survey(&disk, &copy).expect("the copy").last_index(), 9);
+            // As if it was interrupted after its last write.
+            let marker = Path::new("/a/member/recovering");
+            disk.open(marker, OpenMode::CreateNew).expect("it was removed");
             let again = run(&disk, &options, SPACE).expect("the IDs match");
+            assert!(!disk.exists(marker).expect("a look"));
             assert!(
                 again.contains("is already the only member") && again.contains("Nothing to do"),
                 "{again}"
@@ -659,8 +668,13 @@ mod tests {
                 memory.clear_faults();
 
                 let disk: Arc<dyn Disk> = Arc::new(memory.crashed(&mut SeededRng::new(after)));
+                let is_marked = || disk.exists(Path::new("/a/member/recovering")).expect("a look");
+                let found = survey(&disk, &paths).expect("a valid data directory");
+                let is_untouched = (found.applied.index, found.last_index()) == (3, 12);
+                assert!(is_untouched || found.members.len() == 1 || is_marked(), "{after}");
                 options.copy_to = Some("/second".into());
                 run(&disk, &options, SPACE).unwrap_or_else(|error| panic!("{after}: {error:#}"));
+                assert!(!is_marked(), "{after}");
                 let (keys, revision, _) = data(&disk, &paths);
                 assert_eq!(keys, if uncommitted == Uncommitted::Keep { 9 } else { 4 }, "{after}");
                 assert!(revision > 1_000_000_000, "{after}: {revision}");

@@ -281,9 +281,11 @@ fn directories(outputs: &mut Outputs) {
     outputs.insert("the log is missing, the database exists", attempt.run());
 
     let segment = "member/wal/0000000000000000-0000000000000000.wal";
-    for (case, file) in
-        [("the log is damaged", segment), ("an interrupted repair", "member.repairing")]
-    {
+    for (case, file) in [
+        ("the log is damaged", segment),
+        ("an interrupted repair", "member.repairing"),
+        ("an interrupted recovery", "member/recovering"),
+    ] {
         let attempt = Attempt::new(dir.path()).with_members(&[]);
         let file = attempt.data.join(file);
         std::fs::create_dir_all(file.parent().expect("a directory")).expect("it can be created");
