@@ -193,13 +193,13 @@ fn prepare_rebuild(
     snapshotter: &Snapshotter,
 ) -> Result<(), Error> {
     let db = config.storage.database_path();
-    index_cache::Files::new(disk.clone(), config.storage.clone()).remove_index();
-    let metadata = disk.metadata(&db).map_err(Error::io("access", &db))?;
-    if metadata.is_none_or(|metadata| metadata.len == 0) {
+    let length = || disk.open(&db, platform::OpenMode::Read).and_then(|file| file.len());
+    if !exists(disk, &db)? || length().map_err(Error::io("read", &db))? == 0 {
         tracing::warn!(path = %db.display(), "the database is missing or empty; rebuilding it from the log");
         return Ok(());
     }
     let (backend, _, _) = Backend::open(disk.clone(), &db, backend::Options::default())?;
+    index_cache::Files::new(disk.clone(), config.storage.clone()).remove_index();
     let kept = snapshotter.set_database_aside()?;
     tracing::warn!(
         applied = backend.committed_index(),
