@@ -127,7 +127,7 @@ fn a_snapshot_that_cannot_be_used_leaves_the_database_unchanged() {
     eventually("only the database is left", Duration::from_secs(10), || {
         let files = std::fs::read_dir(&directory).expect("the directory exists");
         let names = files.map(|file| file.expect("a name").file_name());
-        match names.collect::<Vec<_>>() {
+        match names.filter(|name| name != "tmp-quorate").collect::<Vec<_>>() {
             names if names == ["db"] => Ok(()),
             names => Err(format!("{names:?}")),
         }

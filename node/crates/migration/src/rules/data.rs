@@ -117,7 +117,7 @@ fn v2(cluster: &Cluster, findings: &mut Findings) {
         findings.add(
             Code::V2Keys,
             None,
-            "the cluster has keys of the v2 API, with which Quorate does not run",
+            "the cluster has keys of the v2 API, which Quorate does not keep",
             "move their clients to the v3 API, copy what you need from /v2/keys, and delete these keys",
         );
     } else if shows(V2::Served) {
@@ -134,14 +134,14 @@ fn v2(cluster: &Cluster, findings: &mut Findings) {
         findings.add(
             Code::V2Unknown,
             None,
-            "/v2/keys cannot be read, so the cluster may serve the v2 API and have keys of it, with which Quorate does not run",
+            "/v2/keys cannot be read, so the cluster may serve the v2 API and have keys of it, which Quorate does not keep",
             "request /v2/keys/ at the --listen-client-http-urls of each member, copy the keys that you need, and delete all",
         );
     } else if versions.any(|version| version < WITHOUT_V2_MIN) {
         findings.add(
             Code::V2Unchecked,
             None,
-            "the v2 API is not served, so keys from its earlier use cannot be seen; Quorate does not run with them",
+            "the v2 API is not served, so keys from its earlier use cannot be seen; Quorate does not keep them",
             "if the cluster has ever served it, restart one member with --enable-v2 and check again",
         );
     }
