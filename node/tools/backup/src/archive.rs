@@ -225,13 +225,13 @@ impl<'a> Archiver<'a> {
         );
         let current = member.revision()?;
         let end = Point::from(&head);
-        end.check(codec, current, |_| Ok(None))?;
+        ensure!(end.revision <= current, Diverged::Behind { revision: end.revision, current });
         let next = head.revision.saturating_add(1);
         // Before the keys are read, so that events get their times meanwhile.
         let mut watch = Watch::start(&member, next)?;
         let mut state = member.state_at(head.revision)?;
+        end.check(codec, current, |_| Ok(state.as_ref().map(State::sum)))?;
         if let Some(state) = &state {
-            end.check(codec, current, |_| Ok(Some(state.sum())))?;
             if head.state.is_none() {
                 check_last_events(&mut member, codec, &head)?;
             }

@@ -7,11 +7,13 @@
 //!
 //! Neither the cluster ID nor a status shows such a rollback. So `save` and `archive` compare the
 //! cluster with the highest revision that the last history has, and begin the next history if the
-//! cluster has had other data there.
+//! cluster has had other data there. A recovery compacts that revision, so it is recognised by the
+//! revision at which it continues.
 
 use std::fmt;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use jiff::Timestamp;
 
 use crate::codec::Codec;
 use crate::inventory::Inventory;
@@ -22,6 +24,13 @@ const PREFIX: &str = "history-";
 
 /// Manifests that are read to find the highest revision. The store's times order them only roughly.
 const MANIFESTS_READ: usize = 4;
+
+/// A revision that has risen faster was raised: half the speed of the clock of a recovery. A mistake
+/// only keeps one more backup.
+const REVISIONS_PER_S_MAX: i64 = 50_000;
+
+/// That speed is an average over this time at least, so that a burst of writes does not exceed it.
+const AVERAGED_S_MIN: i64 = 10;
 
 #[derive(Debug, Clone)]
 pub(crate) struct History {
@@ -66,6 +75,7 @@ impl History {
             state: manifest.state.filter(|_| manifest.key_id == store.codec.key_id()),
             cluster_id: manifest.cluster_id,
             revision: manifest.revision,
+            time: manifest.time,
         }))
     }
 
@@ -83,6 +93,7 @@ impl History {
 pub(crate) struct Point {
     pub(crate) cluster_id: String,
     pub(crate) revision: i64,
+    pub(crate) time: Timestamp,
     /// The digest of the state. Objects of format 1 have none.
     pub(crate) state: Option<String>,
 }
@@ -92,6 +103,7 @@ impl From<&Head> for Point {
         Self {
             cluster_id: head.cluster_id.clone(),
             revision: head.revision,
+            time: head.time,
             state: head.state.clone(),
         }
     }
@@ -108,16 +120,31 @@ impl Point {
         sum_at: impl FnOnce(i64) -> Result<Option<u64>>,
     ) -> Result<()> {
         let revision = self.revision;
-        if revision > current {
-            return Err(Diverged::Behind { revision, current }.into());
-        }
-        if let Some(expected) = &self.state
-            && let Some(sum) = sum_at(revision)?
-            && codec.state_digest(sum) != *expected
-        {
-            return Err(Diverged::Differs { revision }.into());
+        ensure!(revision <= current, Diverged::Behind { revision, current });
+        match (sum_at(revision)?, &self.state) {
+            (Some(sum), Some(expected)) => {
+                ensure!(codec.state_digest(sum) == *expected, Diverged::Differs { revision });
+            }
+            (Some(_), None) => {}
+            (None, _) => ensure!(
+                !self.is_raised_to(current, Timestamp::now()),
+                Diverged::Raised { revision, current }
+            ),
         }
         Ok(())
+    }
+
+    /// Whether the revision has risen to `current` in a recovery, and not by writes.
+    ///
+    /// A recovery after this point continues at least where one at this point would have, however long
+    /// ago it was. Half of that rise suffices, because the survivor has its own clock and revision. If
+    /// its clock is of no use, only the speed shows the recovery.
+    fn is_raised_to(&self, current: i64, now: Timestamp) -> bool {
+        let time = self.time.min(now);
+        let rise = current.saturating_sub(self.revision);
+        let recovered = mvcc::unused_revision(self.revision, time.as_microsecond());
+        let seconds = now.duration_since(time).as_secs().max(AVERAGED_S_MIN);
+        rise > recovered.saturating_sub(self.revision) / 2 || rise / seconds > REVISIONS_PER_S_MAX
     }
 }
 
@@ -126,6 +153,7 @@ impl Point {
 pub(crate) enum Diverged {
     Behind { revision: i64, current: i64 },
     Differs { revision: i64 },
+    Raised { revision: i64, current: i64 },
 }
 
 impl std::error::Error for Diverged {}
@@ -139,7 +167,53 @@ impl fmt::Display for Diverged {
             Self::Differs { revision } => {
                 write!(f, "revision {revision} differs from the stored one")?;
             }
+            Self::Raised { revision, current } => {
+                return write!(
+                    f,
+                    "revision {revision} is compacted, and the cluster has jumped to {current}, as in a recovery of its quorum: it may have lost revisions"
+                );
+            }
         }
         f.write_str(": the cluster has lost revisions, as in a rollback of its volumes or with --force-new-cluster")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY_S: i64 = 86_400;
+
+    /// Seconds since the beginning of 2027.
+    fn time(second: i64) -> Timestamp {
+        Timestamp::from_second(1_798_761_600 + second).unwrap()
+    }
+
+    fn recovered(revision: i64, second: i64) -> i64 {
+        mvcc::unused_revision(revision, time(second).as_microsecond())
+    }
+
+    #[test]
+    fn a_recovery_is_recognised_at_any_later_time_and_writes_are_not() {
+        let is_raised = |revision, current, second| {
+            let point = Point { cluster_id: String::new(), revision, time: time(0), state: None };
+            point.is_raised_to(current, time(second))
+        };
+        // Never raised; raised just before, long before, to microseconds, and by a clock that was ahead.
+        let in_us = time(-DAY_S).as_microsecond();
+        let ahead = recovered(1, 3000 * DAY_S);
+        for revision in [9, recovered(1, -2), recovered(1, -30 * DAY_S), in_us, ahead] {
+            for second in [1, DAY_S, 1000 * DAY_S] {
+                assert!(is_raised(revision, recovered(revision - 5, 1), second), "{revision}");
+                assert!(!is_raised(revision, revision + 50_000, second), "{revision}");
+            }
+        }
+        // The clock of the survivor is an hour behind, or shows 1970.
+        assert!(is_raised(9, recovered(5, -3600), 1000 * DAY_S));
+        assert!(is_raised(9, mvcc::unused_revision(5, 0), 3600));
+        // Weekly backups of a busy cluster stay in one history, so that they expire.
+        for revision in [9, recovered(1, -30 * DAY_S), in_us] {
+            assert!(!is_raised(revision, revision + 7 * DAY_S * 20_000, 7 * DAY_S), "{revision}");
+        }
     }
 }
