@@ -33,6 +33,9 @@ const AHEAD_OF_CREATION_MAX: SignedDuration = SignedDuration::from_hours(24);
 /// Annotation on a backup: the generation of the schedule that created it.
 pub(super) const SCHEDULE_GENERATION: &str = "quorate.dev/schedule-generation";
 
+/// Annotation on a backup that is saved only because users, roles or auth have changed.
+pub(super) const FOR_USERS: &str = "quorate.dev/for-users";
+
 /// Failed backups that are kept for their messages.
 const FAILED_KEPT: usize = 3;
 
@@ -65,6 +68,8 @@ pub(super) struct Observed<'a> {
 
 pub(super) struct Plan<'a> {
     pub(super) creates: bool,
+    /// Whether the new backup gets [`FOR_USERS`].
+    pub(super) is_for_users: bool,
     pub(super) expired: Vec<&'a QuorateBackup>,
     /// The backups for a check of the store, newest first; empty if none is due.
     pub(super) checks: Vec<&'a QuorateBackup>,
@@ -85,6 +90,7 @@ pub(super) fn plan(mut observed: Observed<'_>) -> Plan<'_> {
     let last_success = observed.completed().find(|backup| !observed.is_lost(backup));
     let idle = |state| Plan {
         creates: false,
+        is_for_users: false,
         expired: Vec::new(),
         checks: Vec::new(),
         lost: Vec::new(),
@@ -117,6 +123,8 @@ pub(super) fn plan(mut observed: Observed<'_>) -> Plan<'_> {
     let has_overrun = ended.is_some_and(|ended| ended.last_transition_time.0 >= next);
     Plan {
         creates,
+        // A repetition is of the same kind as the backup that has failed.
+        is_for_users: creates && next > now && observed.has_base() && observed.failed().is_none_or(is_for_users),
         expired,
         checks: if creates && !has_overrun { Vec::new() } else { observed.checks(needs_check) },
         lost: observed.completed().filter(|backup| observed.is_missed(backup)).collect(),
@@ -136,6 +144,10 @@ pub(super) fn started(backup: &QuorateBackup, now: Timestamp) -> Timestamp {
     };
     let annotated = annotated.and_then(|time| time.parse().ok());
     annotated.filter(is_plausible).unwrap_or_else(|| created(backup))
+}
+
+fn is_for_users(backup: &QuorateBackup) -> bool {
+    backup.annotations().contains_key(FOR_USERS)
 }
 
 /// The age of a backup's data: its creation, unless the object is a copy of an older one. A wrong
@@ -316,6 +328,7 @@ impl<'a> Observed<'a> {
                 backup,
                 taken: taken(backup, self.now),
                 is_lost: self.is_lost(backup),
+                is_for_users: is_for_users(backup),
             });
             let retention = &self.schedule.spec.retention;
             retention::expired(retention, backups, self.archiver.is_some(), time)

@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::backup::{mark, restoring_cluster};
 use super::check::{self, Step};
-use super::plan::{Observed, Plan, SCHEDULE_GENERATION, SCHEDULED_AT, plan};
+use super::plan::{FOR_USERS, Observed, Plan, SCHEDULE_GENERATION, SCHEDULED_AT, plan};
 use super::shared::{Backups, POLL};
 use super::state::{State, is_hibernated};
 use super::task::{self, creation_message, only};
@@ -94,6 +94,9 @@ pub(super) async fn reconcile(
             (SCHEDULED_AT.to_owned(), now.to_string()),
             (SCHEDULE_GENERATION.to_owned(), generation.to_string()),
         ]);
+        if planned.is_for_users {
+            backup.annotations_mut().insert(FOR_USERS.to_owned(), "true".to_owned());
+        }
         match shared.api::<QuorateBackup>(schedule).create(&posting(), &backup).await {
             Ok(_) => {}
             // The previous backup began in the same second.

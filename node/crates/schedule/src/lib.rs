@@ -39,7 +39,10 @@ pub fn is_due_for_users(
     now: Timestamp,
 ) -> bool {
     let recent: Vec<Timestamp> = backups.take(BACKUPS_PER_HOUR_MAX).collect();
-    let is_recent = |time: &Timestamp| now.duration_since(*time) < SignedDuration::from_hours(1);
     changed.zip(recent.first()).is_some_and(|(changed, newest)| *newest < changed)
-        && !recent.get(BACKUPS_PER_HOUR_MAX - 1).is_some_and(is_recent)
+        && !recent.get(BACKUPS_PER_HOUR_MAX - 1).is_some_and(|time| is_in_last_hour(*time, now))
+}
+
+fn is_in_last_hour(time: Timestamp, now: Timestamp) -> bool {
+    now.duration_since(time) < SignedDuration::from_hours(1)
 }

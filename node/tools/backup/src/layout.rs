@@ -214,6 +214,9 @@ pub(crate) struct Manifest {
     pub(crate) time: Timestamp,
     #[serde(default)]
     pub(crate) verification: Verification,
+    /// The service has saved it only because users, roles or auth had changed.
+    #[serde(default, rename = "forUsers", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_for_users: bool,
     /// The digest of the state at `revision`; absent in format 1.
     pub(crate) state: Option<String>,
     #[serde(rename = "keyID")]

@@ -50,6 +50,8 @@ pub(crate) struct Flags {
     /// A directory with space for one copy of the database
     #[arg(long, value_name = "DIRECTORY", default_value_os_t = std::env::temp_dir())]
     pub(crate) scratch_dir: PathBuf,
+    #[arg(skip)]
+    pub(crate) is_for_users: bool,
     #[command(flatten)]
     pub(crate) member: member::Flags,
     #[command(flatten)]
@@ -143,6 +145,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
         cluster_id: member.cluster_id,
         time,
         verification,
+        is_for_users: flags.is_for_users,
         state: Some(store.codec.state_digest(sum)),
         key_id: store.codec.key_id(),
         mac: None,

@@ -72,6 +72,7 @@ fn plan_of(
         now: at(now),
     });
     let mut words = vec![plan.state.reason.as_str().to_owned()];
+    words.extend(plan.is_for_users.then(|| "for-users".to_owned()));
     words.extend(plan.creates.then(|| "create".to_owned()));
     words.extend((!plan.checks.is_empty()).then(|| "check".to_owned()));
     words.extend(plan.expired.iter().map(|backup| format!("-{}", backup.name_any())));
@@ -202,7 +203,27 @@ fn a_change_of_users_starts_a_backup_but_at_most_four_in_an_hour() {
         let archiver = json!({"message": "", "lagSeconds": 0, "authChangeTime": at(changed),
             "archive": {"startRevision": 1, "revision": 9, "time": at("00:30")}});
         let found = planned(&hourly(json!({})), &backups[..count], archiver, "00:30");
-        assert_eq!(found.ends_with(" create"), creates, "{count} {changed}: {found}");
+        assert_eq!(found.ends_with(" for-users create"), creates, "{count} {changed}: {found}");
+    }
+}
+
+#[test]
+fn a_backup_for_users_replaces_none_of_the_schedule() {
+    let schedule = hourly(json!({"retention": {"count": 2}}));
+    for (last, is_for_users, now, expected) in [
+        ("01:10 Completed", true, "01:30", "BackupCompleted for-users create"),
+        ("01:10 Completed", false, "01:30", "BackupCompleted for-users create -00:00"),
+        ("01:10 Completed", true, "02:00", "BackupCompleted create"),
+        ("01:10 Failed", true, "01:30", "BackupFailed for-users create"),
+        ("01:10 Failed", false, "01:30", "BackupFailed create"),
+    ] {
+        let mut backups = ["00:00 Completed", "01:00 Completed", last].map(|text| backup(&text));
+        if is_for_users {
+            backups[2].annotations_mut().insert(FOR_USERS.to_owned(), "true".to_owned());
+        }
+        let archiver = json!({"message": "", "lagSeconds": 0, "authChangeTime": at("01:20"),
+            "archive": {"startRevision": 1, "revision": 9, "time": at(now)}});
+        assert_eq!(plan_of(&schedule, &backups, archiver, now), expected, "{last} {is_for_users}");
     }
 }
 

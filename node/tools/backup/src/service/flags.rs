@@ -55,6 +55,8 @@ pub(crate) struct Flags {
     pub(super) backup_of: Option<String>,
     #[arg(long, hide = true)]
     pub(super) archive_of: Option<String>,
+    #[arg(long = "for-users", hide = true)]
+    pub(super) is_for_users: bool,
     #[command(flatten)]
     pub(crate) member: member::Flags,
     #[command(flatten)]

@@ -9,6 +9,9 @@ use schedule::{AHEAD_OF_CLOCK_MAX, Completed, Cron, LAG_S_MAX, Retention};
 
 use crate::catalog::{Backup, Catalog};
 
+/// The reason for a backup that the retention does not count with the others.
+pub(super) const USERS_CHANGED: &str = "users, roles or auth have changed";
+
 pub(super) struct Rules {
     pub(super) cron: Cron,
     pub(super) retention: Retention,
@@ -31,13 +34,15 @@ impl Rules {
         if head.is_some_and(|head| head.start_revision > newest.manifest.revision) {
             return Some("the archive does not continue the newest snapshot");
         }
+        // A backup for users expires earlier, so it must not take the place of one of the schedule.
+        let regular = catalog.good().filter(|backup| !backup.manifest.is_for_users);
+        let next = last_time(regular, now).map_or(Some(now), |last| self.cron.next(last));
+        if next.is_some_and(|next| next <= now) {
+            return Some("it is due by the schedule");
+        }
         let changed = head.and_then(|head| head.auth_changes.last_time());
         let times = catalog.backups.iter().map(|backup| backup.manifest.time);
-        if schedule::is_due_for_users(changed, times, now) {
-            return Some("users, roles or auth have changed");
-        }
-        let next = last_success(catalog, now).map_or(Some(now), |last| self.cron.next(last));
-        next.filter(|next| *next <= now).map(|_| "it is due by the schedule")
+        schedule::is_due_for_users(changed, times, now).then_some(USERS_CHANGED)
     }
 
     /// The backups to delete, oldest first.
@@ -60,7 +65,7 @@ impl Rules {
         let age = SignedDuration::from_millis(self.retention.age_max_ms?.try_into().ok()?);
         let first = self.cron.next(now.checked_sub(age).ok()?);
         let times = std::iter::successors(first, |time| self.cron.next(*time));
-        let mut good = backups.iter().filter(|backup| !backup.is_lost);
+        let mut good = backups.iter().filter(|backup| !backup.is_lost && !backup.is_for_users);
         let mut time = now;
         for _ in times.take_while(|time| *time <= now) {
             time = time.min(good.next()?.taken.checked_add(age).ok()?);
@@ -72,7 +77,11 @@ impl Rules {
 /// The time of the newest good backup. One from the future must neither postpone the next nor hide
 /// its absence from the metrics.
 pub(super) fn last_success(catalog: &Catalog, now: Timestamp) -> Option<Timestamp> {
-    let times = catalog.good().map(|backup| backup.manifest.time);
+    last_time(catalog.good(), now)
+}
+
+fn last_time<'a>(backups: impl Iterator<Item = &'a Backup>, now: Timestamp) -> Option<Timestamp> {
+    let times = backups.map(|backup| backup.manifest.time);
     times.filter(|time| is_plausible(*time, now)).max()
 }
 
@@ -97,7 +106,8 @@ fn with_ordered_times(catalog: &Catalog, now: Timestamp) -> Vec<Completed<&Backu
         if is_plausible(backup.manifest.time, now) {
             taken = backup.manifest.time;
         }
-        backups.push(Completed { backup, taken, is_lost: backup.is_lost });
+        let is_for_users = backup.manifest.is_for_users;
+        backups.push(Completed { backup, taken, is_lost: backup.is_lost, is_for_users });
     }
     let mut previous = Timestamp::MIN;
     for backup in backups.iter_mut().rev() {
@@ -178,6 +188,19 @@ mod tests {
         assert_eq!(expired(&nightly(Some(1), None, true), &catalog, now), [1, 2, 3]);
         catalog.backups[..2].iter_mut().for_each(|backup| backup.history = 1);
         assert_eq!(expired(&nightly(Some(1), None, true), &catalog, now), [1, 2]);
+    }
+
+    #[test]
+    fn a_backup_for_users_replaces_none_of_the_schedule() {
+        let mut catalog = five_nights();
+        // As format 3 stores it.
+        let manifest = r#"{"key": "k", "sizeBytes": 1, "sha256": "", "databaseBytes": 1, "revision": 5,
+            "hash": 1, "storageVersion": "", "clusterID": "a", "time": "2027-01-05T03:00:10Z", "forUsers": true}"#;
+        catalog.backups[0].manifest = serde_json::from_str(manifest).unwrap();
+        let now = "2027-01-05T03:01Z";
+        let rules = nightly(Some(2), None, true);
+        assert_eq!(expired(&rules, &catalog, now), [1, 2]);
+        assert_eq!(rules.due(&catalog, time(now)), Some("it is due by the schedule"));
     }
 
     #[test]

@@ -231,7 +231,8 @@ impl Service<'_> {
         let may_start = !waits_for_archiver || plan::is_archived(&cluster.catalog);
         if let Some(reason) = due(cluster).filter(|_| may_start) {
             self.log.step(format!("starting a backup, because {reason}"));
-            match self.launcher.backup(&cluster.id, &self.flags.scratch_dir) {
+            let is_for_users = reason == plan::USERS_CHANGED;
+            match self.launcher.backup(&cluster.id, &self.flags.scratch_dir, is_for_users) {
                 Ok(task) => cluster.backup = Some(task),
                 Err(error) => self.record(cluster, Err(error)),
             }

@@ -30,21 +30,23 @@ impl Launcher {
     }
 
     pub(super) fn archive(&self, cluster_id: &str) -> Result<Task> {
-        self.start("--archive-of", cluster_id, None)
+        self.start(&["--archive-of"], cluster_id, None)
     }
 
-    pub(super) fn backup(&self, cluster_id: &str, scratch_dir: &Path) -> Result<Task> {
+    pub(super) fn backup(&self, cluster_id: &str, scratch_dir: &Path, is_for_users: bool) -> Result<Task> {
         let scratch = tempfile::tempdir_in(scratch_dir);
         let scratch = scratch.context("cannot use the scratch directory")?;
-        self.start("--backup-of", cluster_id, Some(scratch))
+        let flags: &[&str] = if is_for_users { &["--for-users", "--backup-of"] } else { &["--backup-of"] };
+        self.start(flags, cluster_id, Some(scratch))
     }
 
-    fn start(&self, flag: &str, cluster_id: &str, scratch: Option<TempDir>) -> Result<Task> {
+    /// The ID is the value of the last of `flags`.
+    fn start(&self, flags: &[&str], cluster_id: &str, scratch: Option<TempDir>) -> Result<Task> {
         let mut command = Command::new(&self.program);
         command.args(std::env::args_os().skip(1));
         // The task inherits the settings of the service, whose file may have changed since.
         command.arg("--config-file=/dev/null");
-        command.args([flag, cluster_id, "--cluster-id", cluster_id]).stdin(Stdio::piped());
+        command.args(flags).args([cluster_id, "--cluster-id", cluster_id]).stdin(Stdio::piped());
         if let Some(scratch) = &scratch {
             command.arg("--scratch-dir").arg(scratch.path());
         }
