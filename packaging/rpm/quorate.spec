@@ -35,12 +35,13 @@ install -D /dev/null "%{buildroot}/etc/etcd/etcd.conf"
 # Settings in the unit, or in a file that only it names, would be lost with it, and the member would start empty.
 # Flags that repeat a variable, as in RHEL 7, are no settings.
 unit=/usr/lib/systemd/system/etcd.service
-if [ -f $unit ] && [ ! -e /etc/systemd/system/etcd.service ]; then
-    lines=$(sed -E '/^\s*[#;]/d; s/--[a-z-]+=[\\"]*\$\{ETCD_[A-Z_]+\}//g' $unit)
+own=/etc/systemd/system/etcd.service
+if [ -f $unit ] && { [ ! -e $own ] || [ "$(readlink -f $own)" = $unit ]; }; then
+    lines=$(sed -E '/^\s*[#;]/d; /^Group=etcd$/d; s/--[a-z-]+=[\\"]*\$\{ETCD_[A-Z_]+\}//g' $unit)
     if ! echo "$lines" | grep -Eq '^EnvironmentFile=-?/etc/etcd/etcd.conf' ||
-        echo "$lines" | grep -Eq '(^|\s)--?[a-z]{2}|^Environment=.*ETCD_'; then
+        echo "$lines" | grep -Eq '(^|\s)--?[a-z]{2}|^Environment=.*ETCD_|^((Supplementary)?Groups?|(Load|Set|Import)Credential[A-Za-z]*)='; then
         echo "$unit has other settings than those of /etc/etcd/etcd.conf, and this package would replace it." >&2
-        echo "Copy it to /etc/systemd/system. If it names a file of the package etcd, make it use a copy." >&2
+        echo "Copy it to /etc/systemd/system, in the place of any link. If it names a file of the package etcd, make it use a copy." >&2
         exit 1
     fi
 fi
@@ -77,7 +78,13 @@ if [ -e %{state}/enabled ]; then
 fi
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
-    systemctl try-restart quorate-backup.service || true
+    if systemctl --quiet is-enabled quorate-backup.service || systemctl --quiet is-active quorate-backup.service; then
+        systemctl try-restart quorate-backup.service || true
+        # The restart succeeds before the program has read its settings.
+        sleep 2
+        systemctl --quiet is-active quorate-backup.service ||
+            echo "quorate-backup.service does not run, so no backups are saved; see: journalctl --unit quorate-backup" >&2
+    fi
 fi
 if [ -e %{state}/active ]; then
     # The start waits for a quorum, and goes on after the time limit.

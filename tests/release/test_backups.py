@@ -222,6 +222,11 @@ class Service(unittest.TestCase):
         pid = machine.run(PID)
         machine.run(install)
         self.assertNotIn(machine.run(PID), ["0", pid])
+        machine.run("echo MISTYPED=1 >> /etc/quorate/backup.conf")
+        output = machine.run(f"{{ {install}\n}} 2>&1")
+        self.assertIn("no backups are saved", output)
+        machine.run("""sed -i '$d' /etc/quorate/backup.conf
+            systemctl start quorate-backup""")
         machine.run(remove)
         self.assertEqual(machine.run(PID), "0")
         self.assertEqual(machine.run("find /etc/systemd -name 'quorate*'"), "")

@@ -262,6 +262,8 @@ mod tests {
             chmod +x bin/journalctl
             unit=usr/lib/systemd/system/etcd.service; cp "$0/etcd.service" $unit
             store() {{ mkdir -p var/lib/etcd/default/member/snap; touch -d "$1" var/lib/etcd/default/member/snap/db; }}
+            data() {{ mkdir -p data/member/snap; touch -d '1 year ago' data/member/snap/db; }}
+            drop_in() {{ mkdir -p etc/systemd/system/etcd.service.d; echo "$1" >> etc/systemd/system/etcd.service.d/a.conf; }}
             {setup}
             DPKG_ROOT=$PWD PATH=$PWD/bin:$PATH sh "$0/preinst" install"#
         );
@@ -285,13 +287,37 @@ mod tests {
             ("echo ' EnvironmentFile = /etc/etcd.env' >> $unit", in_unit),
             ("echo User=other >> $unit; ln -s /dev/null etc/systemd/system/etcd.service", in_unit),
             ("echo User=other >> $unit; cp $unit etc/systemd/system", None),
+            ("echo User=other >> $unit; ln -sr $unit etc/systemd/system", in_unit),
+            ("echo Group=etcd >> $unit", None),
+            ("echo Group=ssl-cert >> $unit", in_unit),
+            ("echo SupplementaryGroups=certs >> $unit", in_unit),
+            ("echo LoadCredential=key:/key >> $unit", in_unit),
             // apt has removed the unit.
             ("rm $unit; store now", None),
             ("rm $unit", no_data),
             ("rm $unit; store '2 hours ago'", no_data),
             ("rm $unit; store '2 hours ago'; : > bin/journalctl", None),
             ("rm $unit; echo '# ETCD_DATA_DIR=/data' > etc/default/etcd", no_data),
-            ("rm $unit; echo ETCD_DATA_DIR=/data > etc/default/etcd", None),
+            ("rm $unit; store now; echo ETCD_DATA_DIR=/empty > etc/default/etcd", no_data),
+            ("rm $unit; data; echo 'ETCD_DATA_DIR=\"/data\"' > etc/default/etcd", None),
+            ("rm $unit; data; echo 'DAEMON_ARGS=\"--data-dir /data\"' > etc/default/etcd", None),
+            ("rm $unit; data; drop_in EnvironmentFile=-/etc/proxy", no_data),
+            ("rm $unit; data; drop_in EnvironmentFile=/%p; echo ETCD_DATA_DIR=/data > etcd", None),
+            (
+                "rm $unit; data; drop_in Environment=ETCD_CONFIG_FILE=/c; echo data-dir: /data > c",
+                None,
+            ),
+            (
+                "rm $unit; drop_in Environment=ETCD_CONFIG_FILE=/c; echo data-dir: /data > c",
+                no_data,
+            ),
+            ("rm $unit; drop_in Environment=ETCD_DATA_DIR=%S/etcd", None),
+            // etcd has last used the empty directory, or has never run.
+            (
+                r#"rm $unit; echo "echo '\"data-dir\":\"/var/lib/etcd/default\"'" >> bin/journalctl"#,
+                None,
+            ),
+            ("rm $unit; sed -i '1a case $* in *UNIT=*) exit; esac' bin/journalctl", None),
             ("rm $unit etc/systemd/system/*.wants/etcd.service", None),
         ] {
             match (refusal(setup), expected) {
