@@ -198,6 +198,41 @@ fn a_backup_from_a_clock_that_is_behind_does_not_pass_for_an_earlier_state() {
 }
 
 #[test]
+fn the_backup_from_before_a_recovery_stays_with_or_without_an_archive() {
+    let Some(mut cluster) = start(Kind::Quorate) else { return };
+    let mut plain = Site::new(&cluster);
+    plain.set("DIRECTORY", "plain");
+    let mut archived = Site::new(&cluster);
+    archived.set("ARCHIVE", "true");
+    plain.ok(&["schedule", "--now"]);
+    let service = archived.service("a");
+    service.await_log("saved and verified revision 1");
+    cluster.etcdctl().ok(&["put", "key", "kept"]);
+    archived.await_archive(2);
+    let time = format!("--time={}", archived.head()["time"].as_str().expect("a time"));
+
+    let member = &mut cluster.members[0];
+    member.kill();
+    let mut recover = Command::new(testkit::quorate());
+    recover.args(["util", "recover", "--data-dir"]).arg(&member.data_dir);
+    let shown = String::from_utf8(recover.output().unwrap().stdout).unwrap();
+    let ids = shown[shown.rfind("--member-id").unwrap()..].split_whitespace().take(4);
+    assert!(recover.args(ids).output().unwrap().status.success());
+    member.start();
+    service.await_log("as in a recovery of its quorum");
+    service.await_log("starting a backup, because the cluster has lost revisions");
+    drop(service);
+    for site in [&plain, &archived] {
+        site.ok(&["schedule", "--now", "--retention-count=1"]);
+        assert_eq!(site.backups().len(), 2);
+    }
+    let [name, _, peer_urls, _] = member.restore_flags("");
+    let data_dir = format!("--data-dir={}", archived.path("restored").display());
+    let restored = archived.ok(&["restore", &name, &data_dir, &peer_urls, &time]);
+    assert!(restored.contains("\"revision\":2"), "{restored}");
+}
+
+#[test]
 fn missed_times_cause_one_backup_and_a_machine_that_fails_yields() {
     let Some(cluster) = start(Kind::Quorate) else { return };
     let mut site = Site::new(&cluster);
