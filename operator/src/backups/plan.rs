@@ -124,7 +124,10 @@ pub(super) fn plan(mut observed: Observed<'_>) -> Plan<'_> {
     Plan {
         creates,
         // A repetition is of the same kind as the backup that has failed.
-        is_for_users: creates && next > now && observed.has_base() && observed.failed().is_none_or(is_for_users),
+        is_for_users: creates
+            && next > now
+            && observed.has_base()
+            && observed.failed().is_none_or(is_for_users),
         expired,
         checks: if creates && !has_overrun { Vec::new() } else { observed.checks(needs_check) },
         lost: observed.completed().filter(|backup| observed.is_missed(backup)).collect(),

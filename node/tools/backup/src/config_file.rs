@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{ErrorKind, Read as _};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 
-use clap::Command;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Command};
 
 use crate::variables::{self, PREFIX};
 
@@ -20,12 +22,50 @@ const DEFAULT_PATH: &str = "/etc/quorate/backup.conf";
 /// A larger file is rejected.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// The variables that the program or its libraries read, besides those of the flags.
-const OTHER_PREFIXES: [&str; 7] =
-    ["ETCDCTL_", "AWS_", "AZURE_", "GOOGLE_", "GCE_", "SSL_CERT_", "RUST_"];
-const OTHER_NAMES: [&str; 6] = ["TMPDIR", "HOME", "TZ", "TZDIR", "GODEBUG", "IDENTITY_HEADER"];
-/// Also in lower case.
-const PROXIES: [&str; 4] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY"];
+/// The variables that select the cluster, the store and the identities for them.
+const TARGET_PREFIXES: [&str; 5] = ["ETCDCTL_", "AWS_", "AZURE_", "GOOGLE_", "GCE_"];
+
+/// Other variables of the libraries, and those that are common in such files and do no harm. Names
+/// that end with `_PROXY`, in any case, are accepted too.
+const OTHER_PREFIXES: [&str; 6] = ["SSL_CERT_", "RUST_", "IDENTITY_", "LC_", "XDG_", "MALLOC_"];
+const OTHER_NAMES: [&str; 24] = [
+    "TMPDIR",
+    "TMP",
+    "TEMP",
+    "HOME",
+    "TZ",
+    "TZDIR",
+    "MSI_ENDPOINT",
+    "MSI_SECRET",
+    "GODEBUG",
+    "GOGC",
+    "GOMAXPROCS",
+    "GOMEMLIMIT",
+    "LANG",
+    "LANGUAGE",
+    "PATH",
+    "USER",
+    "LOGNAME",
+    "SHELL",
+    "TERM",
+    "HOSTNAME",
+    "NO_COLOR",
+    "CURL_CA_BUNDLE",
+    "REQUESTS_CA_BUNDLE",
+    "NODE_EXTRA_CA_CERTS",
+];
+
+/// Credentials in the file, and a variable that would be sent with them or in their place.
+const DISPLACED: [(&str, &str); 5] = [
+    ("AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN"),
+    ("AWS_ACCESS_KEY_ID", "AWS_TOKEN"),
+    ("AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_SAS_TOKEN"),
+    ("AZURE_STORAGE_SAS_TOKEN", "AZURE_STORAGE_ACCOUNT_KEY"),
+    ("ETCDCTL_USER", "ETCDCTL_AUTH_JWT_TOKEN"),
+];
+
+/// The shipped file has these without a value, for a flag or a variable to complete it.
+const PLACEHOLDERS: [&str; 2] = ["QUORATE_BACKUP_STORE", "QUORATE_BACKUP_DIRECTORY"];
 
 const LITERAL: &str = "put the whole value in single quotes";
 
@@ -42,7 +82,7 @@ pub(crate) fn load(program: &Command, arguments: &[OsString]) -> Result<(), clap
     let Ok(matches) = program.clone().ignore_errors(true).try_get_matches_from(arguments) else {
         return Ok(());
     };
-    let Some((_, flags)) = matches.subcommand() else {
+    let Some((command, flags)) = matches.subcommand() else {
         return Ok(());
     };
     let flag = flags.get_one::<PathBuf>("config_file").cloned();
@@ -70,21 +110,83 @@ pub(crate) fn load(program: &Command, arguments: &[OsString]) -> Result<(), clap
     if !has_store && !settings.contains_key(&format!("{PREFIX}STORE")) {
         return Err(fail(format!("it names no store; set {PREFIX}STORE there, or pass --store")));
     }
-    settings.iter().try_for_each(|(name, setting)| set(name, setting)).map_err(fail)
+    for (name, setting) in &settings {
+        check_agreement(program, command, flags, name, setting).map_err(fail)?;
+    }
+    let unset = to_unset(&settings);
+    for (name, setting) in settings.iter().filter(|(_, setting)| !setting.value.is_empty()) {
+        dotenvy::from_read_override(setting.line.as_bytes())
+            .map_err(|_| fail(format!("cannot set {name}")))?;
+    }
+    if unset.is_empty() {
+        return Ok(());
+    }
+    let names = unset.join(", ");
+    eprintln!("ignoring {names} in the environment, because the settings file has precedence");
+    Err(fail(format!("cannot unset {names}: {}", restart_without(&unset, arguments))))
 }
 
 /// The file has precedence, so that a command in any shell uses the cluster and the store of the
-/// service.
-fn set(name: &str, setting: &Setting) -> Result<(), String> {
-    if variable(name).is_some_and(|value| value != *setting.value) {
-        if name.starts_with(PREFIX) {
-            return Err(format!(
-                "{name} has another value in the environment; unset the variable, or use its flag"
-            ));
-        }
+/// service. But the environment of the service may be a deliberate exception, which must not be
+/// overridden unnoticed: another cluster would be saved.
+fn check_agreement(
+    program: &Command,
+    command: &str,
+    flags: &ArgMatches,
+    name: &str,
+    setting: &Setting,
+) -> Result<(), String> {
+    if variable(name).is_none_or(|value| value == *setting.value) {
+        return Ok(());
+    }
+    let flag = match name.strip_prefix("ETCDCTL_") {
+        Some(rest) => variables::setting(program, &format!("{PREFIX}{rest}")),
+        None => variables::setting(program, name),
+    };
+    let given = flags.ids().find(|id| flag.is_some_and(|flag| flag.get_id() == *id));
+    if given.is_some_and(|id| flags.value_source(id.as_str()) == Some(ValueSource::CommandLine)) {
+        return Ok(());
+    }
+    let has_value = !setting.value.is_empty();
+    let is_target = has_value && TARGET_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+    if name.starts_with(PREFIX) || is_target && command == variables::SCHEDULE {
+        let or_flag = if flag.is_some() { ", or use its flag" } else { "" };
+        return Err(format!(
+            "{name} has another value in the environment; put the right one into this file, and unset the variable in the shell or in the drop-in of the unit{or_flag}"
+        ));
+    }
+    if has_value {
         eprintln!("ignoring the variable {name}, because the settings file has another value");
     }
-    dotenvy::from_read_override(setting.line.as_bytes()).map_err(|_| format!("cannot set {name}"))
+    Ok(())
+}
+
+/// The variables of the environment that the file empties, or whose credentials it replaces.
+fn to_unset(settings: &BTreeMap<String, Setting>) -> Vec<&str> {
+    let is_replaced = |name: &str| {
+        let value = settings.get(name).map_or("", |setting| &setting.value);
+        !value.is_empty() && variable(name).is_none_or(|old| old != value)
+    };
+    let displaced = DISPLACED
+        .iter()
+        .filter(|(credential, other)| is_replaced(credential) && !settings.contains_key(*other));
+    let empty = settings.iter().filter(|(_, setting)| setting.value.is_empty());
+    let names = empty.map(|(name, _)| name.as_str()).chain(displaced.map(|(_, other)| *other));
+    names.filter(|name| variable(name).is_some()).collect()
+}
+
+/// Replaces this process, and returns only an error. Safe Rust cannot remove a variable, and to the
+/// libraries an empty one is a value.
+fn restart_without(names: &[&str], arguments: &[OsString]) -> std::io::Error {
+    let mut command = match std::env::current_exe() {
+        Ok(program) => std::process::Command::new(program),
+        Err(error) => return error,
+    };
+    for name in names {
+        command.env_remove(name);
+    }
+    // The settings are variables now.
+    command.args(arguments.iter().skip(1)).arg("--config-file=/dev/null").exec()
 }
 
 /// systemd and container runtimes turn such a file into variables, and leave its syntax in the values.
@@ -106,8 +208,7 @@ fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
-/// The last line of a name counts, and an empty value is not set. An error repeats no value, which
-/// may be a secret.
+/// The last line of a name counts. An error repeats no value, which may be a secret.
 fn parse(program: &Command, text: &str) -> Result<BTreeMap<String, Setting>, String> {
     if text.contains('\0') {
         return Err("it has null bytes, as a file in UTF-16 has; save it as UTF-8".to_owned());
@@ -122,7 +223,9 @@ fn parse(program: &Command, text: &str) -> Result<BTreeMap<String, Setting>, Str
         let (name, setting) = parsed.map_err(|cause| format!("line {number}: {cause}"))?;
         settings.insert(name.to_owned(), setting);
     }
-    settings.retain(|_, setting| !setting.value.is_empty());
+    settings.retain(|name, setting| {
+        !setting.value.is_empty() || !PLACEHOLDERS.contains(&name.as_str())
+    });
     Ok(settings)
 }
 
@@ -164,9 +267,9 @@ fn is_known(program: &Command, name: &str) -> bool {
         return variables::setting(program, name)
             .is_some_and(|flag| flag.get_id() != "config_file");
     }
-    OTHER_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    TARGET_PREFIXES.iter().chain(&OTHER_PREFIXES).any(|prefix| name.starts_with(prefix))
         || OTHER_NAMES.contains(&name)
-        || PROXIES.iter().any(|proxy| proxy.eq_ignore_ascii_case(name))
+        || name.to_ascii_uppercase().ends_with("_PROXY")
 }
 
 /// Why the text after `=` has more than one meaning.
@@ -227,7 +330,7 @@ mod tests {
 
     fn values(text: &str) -> Result<Vec<String>, String> {
         let settings = parse(&crate::Flags::command(), text)?.into_values();
-        Ok(settings.map(|setting| setting.value).collect())
+        Ok(settings.map(|setting| setting.value).filter(|value| !value.is_empty()).collect())
     }
 
     #[test]
@@ -241,6 +344,7 @@ mod tests {
             ("AWS_A=\"it's # \\$1 \\\"a\\\" \\\\\"", "it's # $1 \"a\" \\"),
             ("AWS_A='a $ecret # \"\\n`'", "a $ecret # \"\\n`"),
             ("AWS_A='a\u{a0}b'", "a\u{a0}b"),
+            ("ftp_proxy=\nLANG=C\nLC_ALL=\nPATH=\nMSI_ENDPOINT=", "C"),
             ("no_proxy=sv=1&sig=a%2B/==", "sv=1&sig=a%2B/=="),
         ] {
             assert_eq!(values(text), Ok(vec![expected.to_owned()]), "{text}");

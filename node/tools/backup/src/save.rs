@@ -21,6 +21,7 @@ use clap::Args;
 use jiff::Timestamp;
 use replica::database::Database;
 use replica::member::{self, Endpoints, Member};
+use tempfile::TempDir;
 
 use crate::codec::{Hashing, hex};
 use crate::head;
@@ -47,9 +48,9 @@ pub(crate) struct Flags {
     /// The name of the snapshot; an existing one is reported and not replaced
     #[arg(long)]
     pub(crate) name: String,
-    /// A directory with space for one copy of the database
-    #[arg(long, value_name = "DIRECTORY", default_value_os_t = std::env::temp_dir())]
-    pub(crate) scratch_dir: PathBuf,
+    /// A directory with space for one copy of the database [default: $TMPDIR or /tmp]
+    #[arg(long, value_name = "DIRECTORY")]
+    pub(crate) scratch_dir: Option<PathBuf>,
     #[arg(skip)]
     pub(crate) is_for_users: bool,
     #[command(flatten)]
@@ -78,8 +79,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     let head = twice(|| head::read(&store, &history.directory)).unwrap_or_default();
     head.iter().try_for_each(|head| head.check_key(&store))?;
     let ends = [history.last_snapshot(&store)?, head.as_ref().map(Point::from)];
-    let scratch =
-        tempfile::tempdir_in(&flags.scratch_dir).context("cannot use the scratch directory")?;
+    let scratch = scratch_in(flags.scratch_dir.as_deref())?;
     let file = scratch.path().join("db");
     let Received { checksum, database, member, time } =
         receive_with_retries(&flags.member, &file, progress)?;
@@ -152,6 +152,13 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     };
     store.put_signed(&directory.manifest(&attempt), &manifest)?;
     Ok(serde_json::to_string(&manifest)?)
+}
+
+/// A new directory below `--scratch-dir`. Its default is read only now, because the settings file may
+/// have set it.
+pub(crate) fn scratch_in(directory: Option<&Path>) -> Result<TempDir> {
+    let scratch = directory.map_or_else(tempfile::tempdir, tempfile::tempdir_in);
+    scratch.context("cannot use the scratch directory")
 }
 
 /// The manifest of a completed attempt whose snapshot the store still has.

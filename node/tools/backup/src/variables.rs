@@ -11,7 +11,7 @@ pub(crate) const HELP: &str = "Each flag of schedule is also a variable, and a l
 
 pub(crate) const PREFIX: &str = "QUORATE_BACKUP_";
 
-const SCHEDULE: &str = "schedule";
+pub(crate) const SCHEDULE: &str = "schedule";
 
 /// The `--directory` of the other commands is that of one cluster, below the one of `schedule`.
 const WITH_ALL_CLUSTERS: [&str; 3] = [SCHEDULE, "list", "restore"];

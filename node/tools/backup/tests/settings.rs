@@ -95,6 +95,54 @@ fn every_command_reads_the_file() {
 }
 
 #[test]
+fn the_environment_neither_adds_to_the_file_nor_is_overridden_unnoticed() {
+    let store = Mock::start();
+    let proxy = Mock::start();
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("backup.conf");
+    let text = format!(
+        "QUORATE_BACKUP_STORE=\nQUORATE_BACKUP_DIRECTORY=\nQUORATE_BACKUP_RETENTION_COUNT=\n\
+         QUORATE_BACKUP_SCHEDULE=invalid\nETCDCTL_ENDPOINTS={0}\nAWS_ENDPOINT_URL={0}\nhttp_proxy=\n\
+         AWS_ACCESS_KEY_ID=of-the-file\nAWS_SECRET_ACCESS_KEY=key\nTMPDIR={1}/missing\n",
+        store.url,
+        dir.path().display()
+    );
+    std::fs::write(&file, text).unwrap();
+    let run_with = |command: &str, variable| {
+        let place = [("QUORATE_BACKUP_STORE", "s3://backups"), ("QUORATE_BACKUP_DIRECTORY", "d")];
+        run(&format!("{command} --config-file={}", file.display()), &[place[0], place[1], variable])
+    };
+    for variable in [("http_proxy", &proxy.url[..]), ("AWS_SESSION_TOKEN", "of-the-shell")] {
+        let output = run_with("list", variable);
+        let request = store.take();
+        assert!(request.contains("Credential=of-the-file/"), "{output}");
+        assert!(!request.contains("of-the-shell"), "{request}");
+    }
+    // The schedule is checked after the file, and before any connection.
+    let contradiction = "has another value in the environment";
+    let accepted = "correct --schedule";
+    let endpoints = ("ETCDCTL_ENDPOINTS", &proxy.url[..]);
+    let count = ("QUORATE_BACKUP_RETENTION_COUNT", "1");
+    for (flag, variable, expected) in [
+        ("", endpoints, contradiction),
+        (&format!("--endpoints={}", store.url)[..], endpoints, accepted),
+        ("", ("AWS_ACCESS_KEY_ID", "other"), contradiction),
+        ("", count, contradiction),
+        ("--retention-count=2", count, accepted),
+        ("", ("QUORATE_BACKUP_SCHEDULE", "@daily"), contradiction),
+        // As the unit sets it.
+        ("", ("TMPDIR", "/var/tmp"), accepted),
+    ] {
+        let output = run_with(&format!("schedule --now {flag}"), variable);
+        assert!(output.contains(expected), "{flag} {variable:?}: {output}");
+    }
+    let save = format!("save --store={} --directory=d --name=a", dir.path().display());
+    let output = run_with(&save, ("TMPDIR", "/var/tmp"));
+    assert!(output.contains("scratch directory") && output.contains("/missing"), "{output}");
+    assert_eq!(store.take() + &proxy.take(), "");
+}
+
+#[test]
 fn each_request_goes_to_the_endpoint_and_names_the_bucket() {
     let store = Mock::start();
     let other = Mock::start();

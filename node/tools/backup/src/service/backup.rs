@@ -22,7 +22,8 @@ pub(super) fn run(
     cluster_id: &str,
     progress: &Progress,
 ) -> Result<String> {
-    let Flags { directory: base, scratch_dir, is_for_users, member, store: store_flags, .. } = flags;
+    let Flags { directory: base, scratch_dir, is_for_users, member, store: store_flags, .. } =
+        flags;
     let store = Store::open(&store_flags)?;
     let before = Catalog::read(&store, &base, cluster_id, None)?;
     check_key(&before, &store)?;
@@ -32,7 +33,8 @@ pub(super) fn run(
         progress.step(format!("cannot delete the uploads of failed backups: {}", one_line(&error)));
     }
     let name = catalog::new_name(Timestamp::now())?;
-    let save = save::Flags { directory, name, scratch_dir, is_for_users, member, store: store_flags };
+    let save =
+        save::Flags { directory, name, scratch_dir, is_for_users, member, store: store_flags };
     save::run(&save, progress)?;
 
     let catalog = Catalog::read(&store, &base, cluster_id, Some(&before))?;

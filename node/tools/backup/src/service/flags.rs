@@ -41,9 +41,9 @@ pub(crate) struct Flags {
     /// The time after which a backup fails
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration)]
     pub(super) timeout: Duration,
-    /// A directory with space for one copy of the database
-    #[arg(long, value_name = "DIRECTORY", default_value_os_t = std::env::temp_dir())]
-    pub(super) scratch_dir: PathBuf,
+    /// A directory with space for one copy of the database [default: $TMPDIR or /tmp]
+    #[arg(long, value_name = "DIRECTORY")]
+    pub(super) scratch_dir: Option<PathBuf>,
     /// A name that no other machine with this schedule has [default: the host name]
     #[arg(long, value_name = "NAME")]
     pub(super) machine: Option<String>,

@@ -232,7 +232,8 @@ impl Service<'_> {
         if let Some(reason) = due(cluster).filter(|_| may_start) {
             self.log.step(format!("starting a backup, because {reason}"));
             let is_for_users = reason == plan::USERS_CHANGED;
-            match self.launcher.backup(&cluster.id, &self.flags.scratch_dir, is_for_users) {
+            match self.launcher.backup(&cluster.id, self.flags.scratch_dir.as_deref(), is_for_users)
+            {
                 Ok(task) => cluster.backup = Some(task),
                 Err(error) => self.record(cluster, Err(error)),
             }

@@ -10,6 +10,8 @@ use std::time::Instant;
 use anyhow::{Context as _, Result};
 use tempfile::TempDir;
 
+use crate::save;
+
 /// Starts tasks.
 pub(super) struct Launcher {
     /// Read once, because the link in `/proc` is useless after an upgrade has replaced the file.
@@ -33,10 +35,15 @@ impl Launcher {
         self.start(&["--archive-of"], cluster_id, None)
     }
 
-    pub(super) fn backup(&self, cluster_id: &str, scratch_dir: &Path, is_for_users: bool) -> Result<Task> {
-        let scratch = tempfile::tempdir_in(scratch_dir);
-        let scratch = scratch.context("cannot use the scratch directory")?;
-        let flags: &[&str] = if is_for_users { &["--for-users", "--backup-of"] } else { &["--backup-of"] };
+    pub(super) fn backup(
+        &self,
+        cluster_id: &str,
+        scratch_dir: Option<&Path>,
+        is_for_users: bool,
+    ) -> Result<Task> {
+        let scratch = save::scratch_in(scratch_dir)?;
+        let flags: &[&str] =
+            if is_for_users { &["--for-users", "--backup-of"] } else { &["--backup-of"] };
         self.start(flags, cluster_id, Some(scratch))
     }
 
