@@ -97,6 +97,7 @@ pub(super) fn member_object(
         last_version: status.and_then(|status| status.version.as_deref()).and_then(Version::parse),
         data_intact: status.is_some_and(|status| status.data_intact)
             && !objects.has_recreated_claim(member),
+        data_differs: status.is_some_and(|status| status.data_differs),
         probe: probe(
             responses.by_member.get(&name),
             memory.times.get(&name).copied().unwrap_or_default(),

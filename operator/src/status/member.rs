@@ -41,6 +41,7 @@ pub(crate) fn member_status(
         new.revision.clone_from(&summary.revision);
         new.lag = summary.lag.map(coarse);
         new.data_intact = summary.data_intact;
+        new.data_differs = summary.data_differs;
         new.waiting = summary.waiting.first().map(|wait| {
             let same = old.waiting.as_ref().filter(|old| old.reason == wait.reason());
             let message = bounded(wait.message(observed));
@@ -243,5 +244,19 @@ mod tests {
         assert!(!fixture.reconcile(false, 2000).1.data_intact);
         fixture.objects.pods = Some(Vec::new());
         assert!(!fixture.reconcile(false, 3000).1.data_intact);
+    }
+
+    #[test]
+    fn a_difference_stays_in_the_status_when_the_pod_that_showed_it_is_deleted() {
+        let mut fixture = Fixture::new();
+        assert!(!fixture.reconcile(false, 1000).1.data_differs);
+        fixture.pod_is(&serde_json::json!({"phase": "Running", "containerStatuses": [{
+            "name": "quorate", "image": "", "imageID": "", "ready": false, "restartCount": 7,
+            "state": {"waiting": {"reason": "CrashLoopBackOff"}},
+            "lastState": {"terminated": {"exitCode": 1, "message": "found data inconsistency with peers"}},
+        }]}));
+        assert!(fixture.reconcile(false, 2000).1.data_differs);
+        fixture.objects.pods = Some(Vec::new());
+        assert!(fixture.reconcile(false, 3000).1.data_differs);
     }
 }

@@ -41,9 +41,10 @@ pub(crate) async fn report(
     // The deletion of a Pod also deletes what its status shows of the disk. Other statuses
     // follow the action: each new operator changes their times, so one that restarts often would
     // never get past them.
-    if loses_evidence(current)
-        && !report_members(scope, current, |old, new| old.data_intact && !new.data_intact).await?
-    {
+    let has_new_evidence = |old: &QuorateMemberStatus, new: &QuorateMemberStatus| {
+        old.data_intact && !new.data_intact || !old.data_differs && new.data_differs
+    };
+    if loses_evidence(current) && !report_members(scope, current, has_new_evidence).await? {
         return Ok(None);
     }
     Ok(Some(version))
@@ -70,17 +71,19 @@ fn ends_a_wait(old: &QuorateClusterStatus, new: &QuorateClusterStatus) -> bool {
             || is_ready(new) && !is_ready(old))
 }
 
-/// Whether this plan deletes the Pod of a member whose disk fails, while the member's status still
-/// reports its data as intact. The Pod is the only evidence.
+/// Whether this plan deletes the Pod of a member whose disk fails or whose data differs, while the
+/// member's status does not report that yet. The Pod is the only evidence.
 fn loses_evidence(current: &Reconciliation) -> bool {
     let Some(planner::Action::DeletePod { name, .. }) = &current.plan.action else {
         return false;
     };
     let mut members = current.plan.summary.members.iter();
-    let fails = members.any(|member| member.name == *name && !member.data_intact);
+    let summary = members.find(|member| member.name == *name);
     let member = current.objects.member(name);
     let status = member.and_then(|member| member.status.as_ref());
-    fails && status.is_some_and(|status| status.data_intact)
+    summary.zip(status).is_some_and(|(new, old)| {
+        old.data_intact && !new.data_intact || !old.data_differs && new.data_differs
+    })
 }
 
 #[cfg(test)]

@@ -153,6 +153,10 @@ pub struct QuorateMemberStatus {
     #[serde(default)]
     pub data_intact: bool,
 
+    /// True if the member's data has differed from that of the other members since it was last healthy. It may have the only right copy, so the operator removes it only on request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub data_differs: bool,
+
     /// Time of the last change of role or health.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,

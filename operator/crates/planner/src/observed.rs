@@ -181,6 +181,9 @@ pub struct MemberObject {
     /// Its volume is known to hold its data, from its status:
     /// [`MemberSummary::data_intact`](crate::MemberSummary::data_intact) of the last plan.
     pub data_intact: bool,
+    /// From its status: [`MemberSummary::data_differs`](crate::MemberSummary::data_differs) of the
+    /// last plan.
+    pub data_differs: bool,
     pub pod: Pod,
     pub volume: Volume,
     pub probe: Probe,

@@ -69,6 +69,9 @@ pub struct MemberSummary {
     /// Its volume is known to hold its data. The observer keeps this in the member's status,
     /// because it cannot be observed after the Pod is deleted.
     pub data_intact: bool,
+    /// Its hash has differed from that of the others since it was last healthy. The observer keeps
+    /// this in the member's status too.
+    pub data_differs: bool,
     pub waiting: Vec<WaitingOn>,
 }
 
@@ -182,6 +185,7 @@ fn member(facts: &Facts<'_>, object: &MemberObject, waiting: &[WaitingOn]) -> Me
         lag: facts.lag(object),
         revision: facts::pod(object).map(|pod| pod.revision.clone()),
         data_intact: facts.data_intact(object),
+        data_differs: facts.data_differs(object),
         waiting: waiting.iter().filter(concerns).cloned().collect(),
     }
 }

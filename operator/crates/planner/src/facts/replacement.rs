@@ -127,10 +127,27 @@ impl<'a> Facts<'a> {
         1 << in_a_row.saturating_sub(RETRIES_WITHOUT_BACKOFF).min(DOUBLINGS_MAX)
     }
 
+    /// Whether its hash has differed from that of the others since it was last healthy. The fact
+    /// outlasts its evidence, which a new Pod or another cause of its exit hides.
+    pub(crate) fn data_differs(&self, object: &MemberObject) -> bool {
+        let problem = pod(object).and_then(|pod| pod.problem.as_ref());
+        let ends_with_difference = problem.is_some_and(|problem| problem.contains(DIFFERENCE));
+        // Damage that the member has found itself explains the alarm.
+        let is_accused = self.corrupt(object) && !is_damaged(object);
+        let is_shown = is_accused || reports_difference(object) || ends_with_difference;
+        (object.data_differs || is_shown) && !self.healthy(object)
+    }
+
+    /// It may have the only right copy of the data, and no user has requested its removal.
+    pub(crate) fn is_disputed(&self, object: &MemberObject) -> bool {
+        self.replacement(object) == Replacement::NotAllowed { why: Replace::Differs }
+    }
+
     /// Evidence that an unhealthy member will not recover by itself.
     fn evidence(&self, object: &MemberObject) -> Option<Replace> {
         // A member that repairs itself does not answer. Without the alarm writes go on, so it gets time.
-        if is_damaged(object) && !reports_difference(object) {
+        let differs = self.data_differs(object);
+        if is_damaged(object) && !differs {
             return Some(Replace::Corrupt);
         }
         let started = self.member_of(object).is_some_and(|member| !member.name.is_empty());
@@ -139,14 +156,13 @@ impl<'a> Facts<'a> {
             Volume::Present(volume) => match volume.phase {
                 VolumePhase::Lost => return Some(Replace::VolumeLost),
                 VolumePhase::Terminating if started => return Some(Replace::VolumeLost),
+                _ if differs => {}
                 VolumePhase::Stranded | VolumePhase::NoNodeNow => return Some(Replace::NodeGone),
                 _ => {}
             },
             Volume::Unknown | Volume::Absent => {}
         }
-        let problem = pod(object).and_then(|pod| pod.problem.as_ref());
-        let ends_with_difference = problem.is_some_and(|problem| problem.contains(DIFFERENCE));
-        if self.corrupt(object) || reports_difference(object) || ends_with_difference {
+        if differs {
             return Some(Replace::Differs);
         }
         match &object.pod {

@@ -426,6 +426,10 @@ impl<'a> Planner<'a> {
                 next => next,
             };
         };
+        // The difference has shown after the operation was recorded.
+        if !why.is_voluntary() && self.facts.is_disputed(object) {
+            return self.finish(Outcome::NotWanted);
+        }
         if self.facts.dead(object) {
             return match self.admit_successor(object, new, why) {
                 Next::Idle => self.remove_dead(object, member),

@@ -260,13 +260,15 @@ impl Planner<'_> {
 
     /// Removes a voter, in this order: failed voters; unhealthy voters, which are waited for;
     /// voters whose volume claims are being deleted; voters whose Pods are being deleted; voters
-    /// whose removal was requested; the highest number. The leader is removed last.
+    /// whose removal was requested; the highest number. The leader is removed last. A voter whose
+    /// data differs is waited for.
     fn shrink(&mut self) -> Next {
         let mut voters: Vec<_> = self.facts.voter_objects().collect();
         voters.sort_by_key(|voter| {
             (
                 !self.facts.dead(voter),
                 self.facts.serves(voter),
+                self.facts.is_disputed(voter),
                 !claim_deleted(voter),
                 self.facts.healthy(voter),
                 self.facts.leads(voter),
@@ -277,6 +279,10 @@ impl Planner<'_> {
         let Some(leaving) = voters.first().copied() else {
             return Next::Idle;
         };
+        if self.facts.is_disputed(leaving) {
+            self.note_replacement(leaving);
+            return Next::Idle;
+        }
         if !self.facts.serves(leaving) && !self.facts.dead(leaving) {
             self.wait_for_unhealthy_voter(leaving, BlockedChange::Shrink);
             return Next::Idle;

@@ -241,6 +241,51 @@ fn a_member_whose_hash_differs_is_replaced_only_on_request() {
 }
 
 #[test]
+fn a_voter_whose_hash_has_differed_stays_whatever_it_fails_of_later() {
+    let failures: [fn(&mut World); 4] = [
+        |world| world.damage_disk(2),
+        |world| world.silence_node(2, false),
+        |world| world.lose_node(2),
+        |world| {
+            world.damage_disk(2);
+            world.desired.replicas = 3;
+            world.recorded.target.as_mut().expect("a target").replicas = 3;
+        },
+    ];
+    // The next action that begins or continues a removal.
+    let removal = |world: &mut World, data_differs: bool| {
+        for _ in 0..5 {
+            let mut observed = world.observe();
+            observed.members[2].data_differs = data_differs;
+            match checked_plan(&observed).action? {
+                action @ (Action::RecordOperation { .. } | Action::MemberRemove { .. }) => {
+                    return Some(action);
+                }
+                action => world.act(&action).expect("it does no harm"),
+            }
+        }
+        panic!("the plan does not end");
+    };
+    for (case, fail) in failures.into_iter().enumerate() {
+        let mut world = World::healthy(5);
+        fail(&mut world);
+        world.advance(60 * MINUTE);
+        assert_eq!(removal(&mut world, true), None, "{case}");
+        let mut requested = world.clone();
+        requested.members.get_mut(&2).expect("it stays").deletion_requested = true;
+        assert!(removal(&mut requested, true).is_some(), "{case}");
+        let begin = removal(&mut world, false).expect("another failed voter is removed");
+        if world.desired.replicas == 5 {
+            world.act(&begin).expect("it is recorded");
+            assert_eq!(removal(&mut world, true), None, "{case}: the replacement is cancelled");
+        }
+    }
+    let mut healthy = World::healthy(3).observe();
+    healthy.members[2].data_differs = true;
+    assert!(!checked_plan(&healthy).summary.members[2].data_differs);
+}
+
+#[test]
 fn a_pod_that_does_not_end_is_not_reported_as_a_lost_node() {
     let mut observed = World::healthy(3).observe();
     let since_ms = observed.now_ms - MINUTE;

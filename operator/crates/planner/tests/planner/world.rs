@@ -709,6 +709,7 @@ impl World {
             last_role: member.last_role,
             last_version: member.last_version,
             data_intact: member.data_intact,
+            data_differs: false,
             pod,
             volume,
             probe: match (self.cut_off, member.probed) {
