@@ -242,7 +242,7 @@ spec:
                 properties:
                   adopt:
                     default: false
-                    description: A new cluster continues with the kept volumes of a deleted cluster of the same name. If there are those of several clusters, it takes the last ones if this is true, and otherwise waits. It cannot be set later, but may be removed.
+                    description: A new cluster continues with the kept volumes of a deleted cluster of the same name. If there are those of several clusters, it takes the last ones if this is true, and otherwise waits. With the retention Delete, it also waits unless this is true. It cannot be set later, but may be removed.
                     type: boolean
                   restoreFrom:
                     description: The backup with whose data the cluster starts. It cannot be added or changed later, but may be removed after the restore.

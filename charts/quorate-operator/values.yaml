@@ -107,7 +107,8 @@ deletionPolicy:
   # A cluster-scoped ValidatingAdmissionPolicy that rejects the deletion of a QuorateCluster with
   # spec.deletionProtection in the watched namespaces. Without it only the operator's finalizer blocks the deletion,
   # and `kubectl delete --cascade=foreground` deletes members, which the operator has to create again.
-  # The policy also rejects such a deletion during a migration, when it could end the quorum of etcd.
+  # During a migration, the policy also rejects `--cascade=foreground` and `--cascade=orphan`, which could leave
+  # dead voters in the cluster of etcd.
   # A second policy rejects the deletion of the CRDs, and stays with them when the chart is uninstalled.
   enabled: true
 

@@ -93,6 +93,7 @@ pub(crate) fn observed(
         },
         failed: memory.failed.clone(),
         migration: migration::migration(objects, responses, memory, now_ms)?,
+        has_lost_migration: objects.has_lost_migration(),
     })
 }
 

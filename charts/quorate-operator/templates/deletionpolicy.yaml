@@ -2,6 +2,7 @@
 The operator's finalizer keeps a protected cluster, but not its dependents: the garbage collector deletes the Pods and
 members of an owner that is deleted in the foreground before the owner is gone. So the deletion itself is rejected.
 During a migration, those members are voters of the user's etcd, which the operator must remove before their Pods end.
+It needs the record in the cluster's status for that, which is lost in a deletion that orphans.
 */}}
 {{- if .Values.deletionPolicy.enabled }}
 {{- $name := printf "%s-%s-deletion" .Release.Namespace (include "quorate-operator.fullname" .) }}
@@ -34,12 +35,16 @@ spec:
       message: "the QuorateCluster is protected against deletion: set spec.deletionProtection to false first"
       reason: Forbidden
     - expression: >-
-        !has(request.options.propagationPolicy) || request.options.propagationPolicy != "Foreground"
+        !(has(request.options.propagationPolicy) && request.options.propagationPolicy in ["Foreground", "Orphan"]
+        || has(request.options.orphanDependents) && request.options.orphanDependents)
         || !has(oldObject.spec.migration)
-        || !(oldObject.?status.?migration.?record.?stage.orValue("") in ["Reversible", "Irreversible"])
+        || !(oldObject.?status.?migration.?record.?stage.orValue("") in ["Reversible", "Irreversible"]
+        || has(oldObject.spec.migration.from) && oldObject.?status.?clusterID.hasValue()
+        && !oldObject.?status.?migration.?record.hasValue())
       message: >-
-        members of this QuorateCluster share a cluster with members of etcd, and a deletion in the foreground would stop
-        them before they have left it: delete it with --cascade=background
+        members of this QuorateCluster share a cluster with members of etcd; a deletion in the foreground would stop
+        them before they have left it, and one that orphans would lose the record of the migration:
+        delete it with --cascade=background
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1

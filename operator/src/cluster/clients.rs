@@ -14,12 +14,14 @@
 //!
 //! The reason of the condition `ClientsRestricted` stores the first and the fourth case. It is in
 //! the first status that the operator writes, so a cluster that has members without it is older.
+//! If the status was lost, the cluster's own policy shows that it was open.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crd::{ConditionType, QuorateCluster, Reason};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt as _;
 use kube::core::{Selector, SelectorExt as _};
 use manifests::{DefaultClients, VOTER_LABEL};
@@ -109,6 +111,25 @@ impl Clients {
             Self::Disabled | Self::Listed | Self::OtherPolicies(_) => DefaultClients::Nobody,
         }
     }
+}
+
+/// Whether the status shows that a policy was applied for this cluster.
+pub(crate) fn is_decided(cluster: &QuorateCluster) -> bool {
+    let mut conditions = cluster.status.iter().flat_map(|status| &status.conditions);
+    conditions.any(|condition| {
+        condition.type_ == ConditionType::ClientsRestricted.as_str()
+            && condition.reason != Reason::PolicyNotApplied.as_str()
+    })
+}
+
+/// Whether the policy has a rule for the client port that names no peers.
+pub(crate) fn admits_all(policy: &NetworkPolicy) -> bool {
+    let client_port = Some(IntOrString::Int(manifests::CLIENT_PORT));
+    let mut rules = policy.spec.iter().flat_map(|spec| spec.ingress.iter().flatten());
+    rules.any(|rule| {
+        rule.from.as_ref().is_none_or(Vec::is_empty)
+            && rule.ports.iter().flatten().any(|port| port.port == client_port)
+    })
 }
 
 /// Whether no member has run yet. Such a cluster has no clients that waiting could harm.

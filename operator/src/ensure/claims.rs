@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::Patch;
 use kube::{Api, Client, ResourceExt as _};
 use manifests::{
-    CLUSTER_LABEL, CLUSTER_UID_ANNOTATION, INSTANCE_LABEL, NAMESPACE_ANNOTATION,
+    CLUSTER_LABEL, CLUSTER_UID_ANNOTATION, INSTANCE_LABEL, NAMESPACE_ANNOTATION, RELEASED_LABEL,
     RESTORED_FROM_ANNOTATION, SIZE_ANNOTATION, SPEC_ANNOTATIONS_ANNOTATION, SPEC_LABELS_ANNOTATION,
 };
 use serde_json::{Map, Value, json};
@@ -94,6 +94,14 @@ fn change(
     {
         let own = manifests::volume_claim_labels(&cluster, member);
         labels.extend(own.into_iter().map(|(key, value)| (key, json!(value))));
+    }
+    // With this label, the next cluster of this name would start empty next to the data. It is removed
+    // only when the claim is taken over: later, a user or the removal of its member has set it.
+    let is_taken_over = knows_roles
+        && has_joined(objects, claim)
+        && claim.annotations().get(CLUSTER_UID_ANNOTATION) != objects.cluster.metadata.uid.as_ref();
+    if is_taken_over && claim.labels().contains_key(RELEASED_LABEL) {
+        labels.insert(RELEASED_LABEL.to_owned(), Value::Null);
     }
     if !labels.is_empty() {
         metadata.insert("labels".to_owned(), Value::Object(labels));
@@ -251,5 +259,12 @@ mod tests {
             assert_eq!(uid, patched.then_some(new), "{role:?}");
         }
         assert_eq!(change(&objects, &claim(None), false), None, "another store may answer");
+
+        let mut released = claim(None);
+        released.labels_mut().insert(RELEASED_LABEL.to_owned(), "true".to_owned());
+        let patch = change(&objects, &released, true).expect("it is taken over");
+        assert_eq!(patch["metadata"]["labels"], json!({RELEASED_LABEL: null}));
+        released.annotations_mut().insert(CLUSTER_UID_ANNOTATION.to_owned(), "new".to_owned());
+        assert_eq!(change(&objects, &released, true), None, "it was released afterwards");
     }
 }

@@ -7,16 +7,19 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, Preconditions};
+use manifests::DefaultClients;
 
 use super::owners::may_own;
-use crate::cluster::clients::{Clients, awaits_first_pod, policy_of_source};
+use crate::cluster::clients::{
+    Clients, admits_all, awaits_first_pod, is_decided, policy_of_source,
+};
 use crate::cluster::objects::ClusterObjects;
 use crate::cluster::reconciliation::Reconciliation;
 use crate::context::{PolicyAttempt, Scope};
 use crate::error::{Error, NetworkPolicyFailure, api_error, check_owner, within};
 use crate::intervals::BACKOFF_MAX;
 use crate::kubernetes::other_policies;
-use crate::kubernetes::ownership::is_ownerless;
+use crate::kubernetes::ownership::{Ownership, is_ownerless, ownership};
 use crate::kubernetes::requests::{answer, apply};
 
 /// The policy is applied again after this time, in case that it was changed or deleted.
@@ -121,10 +124,36 @@ async fn decide(
     };
     // The cluster's own policy may have lost its labels.
     others.retain(|policy| policy.name_any() != scope.key.name);
-    match policy_of_source(objects, &others) {
-        Some(name) => Err(NetworkPolicyFailure::RestrictedSource(name).into()),
-        None => Ok(Clients::next_to(objects, &others)),
+    if let Some(name) = policy_of_source(objects, &others) {
+        return Err(NetworkPolicyFailure::RestrictedSource(name).into());
     }
+    let clients = Clients::next_to(objects, &others);
+    let may_close = clients.by_default() != DefaultClients::All && !is_decided(&objects.cluster);
+    if may_close && within("reading the NetworkPolicy", was_open(scope, objects)).await? {
+        return Ok(Clients::KeptOpen);
+    }
+    Ok(clients)
+}
+
+/// Whether the cluster has taken over a policy that admits all clients, as after a deletion that
+/// orphans. Its Pods may be serving those clients.
+async fn was_open(scope: &Scope<'_>, objects: &ClusterObjects) -> Result<bool, Error> {
+    // The status may not have the last decision yet.
+    let decided = scope.with_cache(|cache| {
+        let last = cache.network_policy.as_ref().filter(|last| last.failure.is_none())?;
+        let (clients, _) = last.wanted.as_ref()?;
+        (last.cluster_uid == objects.cluster.uid()).then_some(*clients == Clients::KeptOpen)
+    });
+    if let Some(is_open) = decided {
+        return Ok(is_open);
+    }
+    let settings = &scope.context.settings;
+    let own = manifests::network_policy(&objects.cluster, DefaultClients::All, settings);
+    let there = scope.api::<NetworkPolicy>().get_opt(&own.name_any()).await;
+    let there = there.map_err(api_error("read the NetworkPolicy"))?;
+    Ok(there.is_some_and(|there| {
+        matches!(ownership(&there, &own), Ownership::Ours) && admits_all(&there)
+    }))
 }
 
 async fn write(
@@ -207,7 +236,7 @@ mod tests {
 
     use super::*;
     use crate::cluster::responses::MemberResponses;
-    use crate::fixtures::{Fixture, api_server, context, scope};
+    use crate::fixtures::{Fixture, api_server, context, scope, settings};
 
     #[tokio::test]
     async fn the_network_policy_follows_the_spec_with_one_request_per_change() {
@@ -295,5 +324,28 @@ mod tests {
             scope.with_cache(|cache| cache.network_policy.as_ref().map(|last| last.again_at));
         let in_a_minute = Instant::now() + Duration::from_secs(60);
         assert!(until.is_some_and(|until| until <= in_a_minute));
+    }
+
+    #[tokio::test]
+    async fn a_cluster_without_a_status_keeps_the_open_policy_that_it_takes_over() {
+        let mut objects = Fixture::settled().objects;
+        let mut earlier = (*objects.cluster).clone();
+        earlier.metadata.uid = Some("deleted".to_owned());
+        Arc::make_mut(&mut objects.cluster).status = None;
+        for (default, is_orphaned, expected) in [
+            (DefaultClients::All, true, Clients::KeptOpen),
+            (DefaultClients::All, false, Clients::OwnNamespace),
+            (DefaultClients::Namespace, true, Clients::OwnNamespace),
+        ] {
+            let mut there = manifests::network_policy(&earlier, default, &settings());
+            if is_orphaned {
+                there.metadata.owner_references = None;
+            }
+            let (client, _) = api_server(move |request| {
+                (request.line() == "GET networkpolicies/a").then(|| json!(there))
+            });
+            let clients = decide(&scope(&context(client)), &objects, true).await;
+            assert_eq!(clients.expect("a decision"), expected, "{default:?} {is_orphaned}");
+        }
     }
 }

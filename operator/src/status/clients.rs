@@ -72,7 +72,7 @@ fn message(clients: &Clients) -> String {
         Clients::Listed => return "spec.networkPolicy.clients lists the clients".to_owned(),
         Clients::KeptOpen => {
             "every client of every namespace may connect, even if your own NetworkPolicies deny \
-             it, because the cluster was open before the upgrade of the operator"
+             it, because the cluster was open before the operator was upgraded or took it over"
         }
         Clients::OtherPolicies(name) => &format!(
             "the NetworkPolicy {name} selects the members, so clients and Prometheus may connect \

@@ -3392,6 +3392,9 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              dataDiffers:
+                description: True if the member's data has differed from that of the other members since it was last healthy. It may have the only right copy, so the operator removes it only on request.
+                type: boolean
               dataIntact:
                 default: false
                 description: Whether the data on the member's volume is known to be intact. False after repeated crashes, or if the data differs from that of the other members.

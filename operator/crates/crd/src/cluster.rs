@@ -545,7 +545,7 @@ pub enum WithoutTolerance {
 #[derive(JsonSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Bootstrap {
-    /// A new cluster continues with the kept volumes of a deleted cluster of the same name. If there are those of several clusters, it takes the last ones if this is true, and otherwise waits. It cannot be set later, but may be removed.
+    /// A new cluster continues with the kept volumes of a deleted cluster of the same name. If there are those of several clusters, it takes the last ones if this is true, and otherwise waits. With the retention Delete, it also waits unless this is true. It cannot be set later, but may be removed.
     #[serde(default)]
     pub adopt: bool,
 

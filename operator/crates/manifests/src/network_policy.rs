@@ -91,10 +91,12 @@ pub fn network_policy(
     }
 }
 
-/// The members of etcd, during a migration.
+/// The members of etcd, during a migration. Without its record, either no member runs yet, or the
+/// record was lost and they may still be voters.
 fn etcd_peers(cluster: &QuorateCluster) -> Vec<NetworkPolicyPeer> {
     let migration = cluster.spec.migration.as_ref();
-    match migration.filter(|_| cluster.is_mixed()) {
+    let lacks_record = cluster.migration_source().is_some() && cluster.migration_record().is_none();
+    match migration.filter(|_| cluster.is_mixed() || lacks_record) {
         None => Vec::new(),
         Some(migration) if migration.peers.is_empty() => vec![own_namespace()],
         Some(migration) => migration.peers.clone(),

@@ -322,3 +322,19 @@ fn the_metrics_of_the_dashboard_exist() {
     }
     assert!(seen > 15, "only {seen} metrics were found");
 }
+
+#[test]
+fn the_peer_port_admits_a_source_until_the_record_shows_that_it_has_left() {
+    for (stage, peers) in [(None, 2), (Some("Reversible"), 2), (Some("Replaced"), 1)] {
+        let mut cluster = small();
+        let from = serde_json::json!({"from": {"endpoints": ["http://etcd:2379"]}});
+        cluster.spec.migration = serde_json::from_value(from).expect("a migration");
+        let record = stage.map(|stage| serde_json::json!({"stage": stage}));
+        let status = serde_json::json!({"migration": {"record": record}});
+        cluster.status = serde_json::from_value(status).expect("a status");
+        let default = manifests::DefaultClients::Nobody;
+        let policy = manifests::network_policy(&cluster, default, &settings(DNS));
+        let rules = policy.spec.and_then(|spec| spec.ingress).expect("rules");
+        assert_eq!(rules[0].from.as_ref().map(Vec::len), Some(peers), "{stage:?}");
+    }
+}

@@ -161,7 +161,7 @@ pub(crate) fn conditions(
             stalled.map_or("NotStalled", WaitingOn::reason),
             stalled.map_or_else(String::new, |reason| reason.message(observed)),
         ),
-        membership_stable(summary, waiting),
+        membership_stable(facts.observed, summary, waiting),
         version_current(observed, summary),
         Evictions {
             budget: observed.budget,
@@ -309,11 +309,11 @@ fn without_quorum(facts: &Facts<'_>, state: Phase, waiting: &[WaitingOn]) -> Str
     }
 }
 
-fn membership_stable(summary: &Summary, waiting: &[WaitingOn]) -> Condition {
+fn membership_stable(observed: &Observed, summary: &Summary, waiting: &[WaitingOn]) -> Condition {
     let kind = ConditionKind::MembershipStable;
     let unknown = |reason: &&WaitingOn| matches!(reason, WaitingOn::UnknownMember { .. });
     if let Some(unknown) = waiting.iter().find(unknown) {
-        return condition(kind, false, unknown.reason(), unknown.to_string());
+        return condition(kind, false, unknown.reason(), unknown.message(observed));
     }
     let operation = summary.operation.as_ref().map(|operation| &operation.kind);
     let changes = operation.filter(|kind| !kind.joining().is_empty() || kind.leaving().is_some());

@@ -76,6 +76,27 @@ impl WaitingOn {
             }),
             WaitingOn::OthersMayDecide { members, .. } => others_may_decide(members, observed),
             WaitingOn::ExistingData(data) => Some(data.message(&observed.desired.cluster)),
+            WaitingOn::UnknownMember { id, name, .. } if observed.has_lost_migration => {
+                Some(format!(
+                    "member {id} ({name}) may be one of the source, but the record of the migration \
+                     is lost, so the operator neither continues nor rolls back; do that by hand, as \
+                     docs/migrate/with-the-operator.md describes under \"A lost record\""
+                ))
+            }
+            // A claim that was never bound looks like a restored one that waits for its volume.
+            WaitingOn::AdoptionIncomplete { answering: 0, volumes: 1.. }
+                if observed.recorded.cluster_id.is_none() =>
+            {
+                let mut members: Vec<&str> =
+                    observed.members.iter().map(|object| object.name.as_str()).collect();
+                members.sort_unstable();
+                Some(format!(
+                    "{self}; if they never had data, as after a failed first installation, run \
+                     `kubectl delete quoratecluster {}` and {}, and create the cluster again",
+                    observed.desired.cluster,
+                    release(&members)
+                ))
+            }
             WaitingOn::ClusterIdMismatch { .. } => two_stores(observed),
             WaitingOn::TargetInProgress { .. } => Some(change_waits(observed)),
             WaitingOn::QuorumLost {

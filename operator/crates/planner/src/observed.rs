@@ -38,6 +38,9 @@ pub struct Observed {
     /// this list, each action is only tried once more.
     pub failed: Vec<FailedAction>,
     pub migration: Option<Migration>,
+    /// The spec has a source, members have run, and the record of their migration is gone. Then
+    /// `migration` is `None`, and unknown members may be the voters of the source.
+    pub has_lost_migration: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

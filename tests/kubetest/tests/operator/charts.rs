@@ -337,20 +337,29 @@ fn a_protected_cluster_is_not_deleted_in_any_way() {
         .expect("the cluster is accepted");
     let try_delete = |cascade| delete(n, &["mixed", "--dry-run=server", cascade]);
     try_delete("--cascade=foreground").expect("no member has joined");
-    let joined = r#"--patch={"status":{"migration":{"record":{"stage":"Reversible"}}}}"#;
-    world.kubectl(&[
-        "-n",
-        n,
-        "patch",
-        "qc",
-        "mixed",
-        "--subresource=status",
-        "--type=merge",
-        joined,
-    ]);
-    let error = try_delete("--cascade=foreground").expect_err("the deletion is rejected");
-    assert!(error.contains("delete it with --cascade=background"), "{error}");
-    try_delete("--cascade=background").expect("the operator would roll back first");
+    let set_status = |status: Value| {
+        let patch = format!("--patch={}", json!({"status": status}));
+        let words = ["patch", "qc", "mixed", "--subresource=status", "--type=merge", &patch];
+        world.kubectl(&[&["-n", n][..], &words].concat());
+    };
+    let stage = |stage: &str| json!({"migration": {"record": {"stage": stage}}});
+    let mixed = format!("/apis/quorate.dev/v1alpha1/namespaces/{n}/quorateclusters/mixed");
+    // Members that run without a record, and then with one.
+    for status in [json!({"clusterID": "00000000000000c1"}), stage("Reversible")] {
+        set_status(status);
+        let as_old_client = format!("{mixed}?dryRun=All&orphanDependents=true");
+        for result in [
+            try_delete("--cascade=foreground"),
+            try_delete("--cascade=orphan"),
+            world.control.kubectl(&["delete", "--raw", &as_old_client]),
+        ] {
+            let error = result.expect_err("the deletion is rejected");
+            assert!(error.contains("delete it with --cascade=background"), "{error}");
+        }
+        try_delete("--cascade=background").expect("the operator would roll back first");
+    }
+    set_status(stage("Replaced"));
+    try_delete("--cascade=orphan").expect("no member of etcd is left");
     // All clusters of a namespace, one by one and as a collection: unprotected ones are deleted.
     let error = delete(n, &["--all"]).expect_err("the deletion is rejected");
     assert!(error.contains(&message), "{error}");

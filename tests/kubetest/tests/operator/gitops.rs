@@ -58,6 +58,7 @@ fn the_commands_of_the_gitops_page_work() {
 
     let mut again = spec(1);
     again["storage"]["retention"] = json!("Delete");
+    again["bootstrap"] = json!({"adopt": true});
     // As the cluster whose volume it continues with.
     again["tls"] = json!({"enabled": true});
     again["storage"]["size"] = json!("8Gi");

@@ -344,6 +344,7 @@ fn a_protected_cluster_stays_and_a_deleted_one_can_be_adopted() {
     // A new cluster of the same name continues with the old data.
     cluster_spec["deletionProtection"] = json!(false);
     cluster_spec["storage"]["retention"] = json!("Delete");
+    cluster_spec["bootstrap"] = json!({"adopt": true});
     cluster.apply(&cluster_spec);
     let object = cluster.until_ready(3, STEP * 2);
     assert_eq!(object["status"]["clusterID"], id);

@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 
 use super::{Facts, answer, claim_deleted, is_terminating, volume};
-use crate::{ExistingData, KeptPod, KeptVolume, MemberObject, Volume, VolumeFacts, VolumePhase};
+use crate::{
+    ExistingData, KeptPod, KeptVolume, MemberObject, Retention, Volume, VolumeFacts, VolumePhase,
+};
 
 /// How a cluster without an ID may begin.
 pub(crate) enum Beginning {
@@ -59,7 +61,15 @@ impl<'a> Facts<'a> {
         let is_any_used = claims.iter().any(|volume| has_pod(volume));
         let candidates = claims.iter().filter(|volume| !is_any_used || has_pod(volume));
         let clusters: BTreeSet<&String> = candidates.map(|volume| &volume.cluster_uid).collect();
+        let deletes_unasked = desired.retention == Retention::Delete
+            && !desired.adopt
+            && members.is_empty()
+            && self.observed.recorded.cluster_id.is_none();
         match clusters.first() {
+            // Another cluster has retained them, and this one would delete them.
+            Some(&only) if clusters.len() == 1 && deletes_unasked && *only != desired.uid => {
+                Beginning::Unclear(ExistingData::Retained { members: names(&claims) })
+            }
             Some(&only) if clusters.len() == 1 => Beginning::Adopt(only.clone()),
             _ if desired.adopt && !is_any_used => Beginning::Adopt(newest.cluster_uid.clone()),
             _ => {
@@ -78,16 +88,32 @@ impl<'a> Facts<'a> {
         if self.operation().is_some() {
             return None;
         }
-        if let Some(namespace) = &self.observed.origin.other_namespace
-            && !self.observed.desired.adopt
-            && !self.awaits_restore()
-        {
-            return Some(ExistingData::OtherNamespace { namespace: namespace.clone() });
+        if let Some(data) = self.data_of_other_namespace().filter(|_| !self.awaits_restore()) {
+            return Some(data);
         }
         let others = self.objects.iter().filter(|object| self.has_foreign_volume(object));
         let members: Vec<String> = others.map(|object| object.name.clone()).collect();
         (self.awaits_restore() && !members.is_empty())
             .then_some(ExistingData::MembersBeforeRestore { members })
+    }
+
+    /// Claims whose members would connect to the peers in another namespace. They are left over,
+    /// and stop nothing, once a member has a claim of this cluster.
+    pub(crate) fn data_of_other_namespace(&self) -> Option<ExistingData> {
+        let desired = &self.observed.desired;
+        let namespace = self.observed.origin.other_namespace.clone()?;
+        let mut volumes = self.objects.iter().filter_map(|object| volume(object));
+        let has_own = volumes.any(|volume| volume.cluster_uid == desired.uid);
+        (!desired.adopt && !has_own).then_some(ExistingData::OtherNamespace { namespace })
+    }
+
+    /// The data that a migration would hide: its source may be an etcd that was installed again, empty.
+    pub(crate) fn data_before_migration(&self) -> Option<ExistingData> {
+        let mut claims = self.unreleased_volumes();
+        claims.retain(|volume| volume.labelled);
+        let pods: Vec<String> = self.kept_pods().iter().map(|pod| pod.member.clone()).collect();
+        (!claims.is_empty() || !pods.is_empty())
+            .then(|| ExistingData::BeforeMigration { members: names(&claims), pods })
     }
 
     /// The members, other than a new first member of this name, that could have data.

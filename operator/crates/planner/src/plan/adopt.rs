@@ -40,6 +40,11 @@ impl Planner<'_> {
         if self.facts.membership.is_some() || !runs || observed.desired.replicas == 0 {
             return Next::Idle;
         }
+        if let Some(data) = self.facts.data_of_other_namespace()
+            && !self.facts.is_ephemeral()
+        {
+            return self.wait(WaitingOn::ExistingData(data));
+        }
         match self.facts.operation().map(|operation| &operation.kind) {
             Some(OperationKind::Adopt { cluster_uid }) => {
                 return match self.adopt_next_member(cluster_uid) {

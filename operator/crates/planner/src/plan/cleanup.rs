@@ -2,10 +2,10 @@
 //! removed members, set labels, resolve alarms, maintain the disruption budget. Also the deletion
 //! of the cluster.
 
-use crate::facts::{answer, claim_deleted, fault, pod, volume};
+use crate::facts::{answer, claim_deleted, fault, is_terminating, pod, volume};
 use crate::{
     Action, AlarmKind, MemberId, MemberObject, OperationKind, Part, Pod, PodPhase, Remedy,
-    Retention, Role, Volume, VolumePhase, WaitingOn, Why,
+    Retention, Role, Side, Volume, VolumePhase, WaitingOn, Why,
 };
 
 use super::{AGAIN_MAX_MS, Next, Planner};
@@ -15,6 +15,11 @@ const NO_MEMBER: MemberId = MemberId(0);
 
 /// The NOSPACE alarm is disarmed when every database is below this many tenths of its quota.
 const FULL_TENTHS: u64 = 9;
+
+const DELETION_WITHOUT_RECORD: &str = "the deletion waits, because the record of the migration is \
+    lost, and members of etcd may need the votes of these members; give the Services in \
+    spec.migration.services their former selectors, and remove each member of this QuorateCluster \
+    with `etcdctl member remove`; if no etcd needs them, remove spec.migration instead";
 
 impl<'a> Planner<'a> {
     /// Deletes the cluster's Pods, volumes and objects. This takes no membership change, because no
@@ -33,6 +38,11 @@ impl<'a> Planner<'a> {
         }
         if self.facts.leaves_before_deletion() {
             return Next::Idle;
+        }
+        if self.may_share_cluster_without_record() {
+            self.note(WaitingOn::MigrationBlocked { why: DELETION_WITHOUT_RECORD.to_owned() });
+            // With a membership, Pods are still repaired, and the stage `unknown_members` ends the plan.
+            return if self.facts.membership.is_some() { Next::Idle } else { Next::Wait };
         }
         if let Some(refused) = self.refuses_data_loss(Why::ClusterDeleted) {
             return self.wait(refused);
@@ -57,7 +67,11 @@ impl<'a> Planner<'a> {
             return Next::Wait;
         }
         let volumes = self.for_each_member(|planner, object| {
-            if retention != Retention::Delete && !planner.facts.has_never_served(object) {
+            let facts = &planner.facts;
+            let has_left_etcd = facts.moving().is_some()
+                && facts.membership.is_some()
+                && facts.member_of(object).is_none();
+            if retention != Retention::Delete && !facts.has_never_served(object) && !has_left_etcd {
                 return Next::Idle;
             }
             if object.volume == Volume::Unknown {
@@ -76,7 +90,7 @@ impl<'a> Planner<'a> {
                     match retention {
                         Retention::Delete => planner.attempt(Action::DeleteVolume { name, uid }),
                         Retention::Retain if volume.released => Next::Idle,
-                        // The next cluster of this name would wait for a quorum on it.
+                        // The next cluster of this name would wait for a quorum on it, or not migrate.
                         Retention::Retain => planner.attempt(Action::ReleaseVolume { name, uid }),
                     }
                 }
@@ -97,6 +111,24 @@ impl<'a> Planner<'a> {
             Next::Idle => Next::Act(Action::ReleaseCluster),
             next => next,
         }
+    }
+
+    /// Whether a deletion could leave dead members in the source of a migration whose record is lost.
+    fn may_share_cluster_without_record(&self) -> bool {
+        if !self.facts.observed.has_lost_migration {
+            return false;
+        }
+        if let Some(membership) = self.facts.membership {
+            let mut members = membership.members.iter();
+            return members.any(|member| self.facts.side_of(member).is_none())
+                && !self.facts.side(Side::Own).is_empty();
+        }
+        // Removed members exit, and a deletion that has begun ends the quorum itself.
+        let objects = &self.facts.objects;
+        let has_begun =
+            objects.iter().any(|object| object.pod == Pod::Absent || is_terminating(object));
+        let mut pods = objects.iter().filter_map(|object| pod(object));
+        !has_begun && pods.any(|pod| matches!(pod.phase, PodPhase::Running { .. }))
     }
 
     /// While there is a member that the operator did not add, it changes neither the membership nor

@@ -17,6 +17,8 @@ pub enum ExistingData {
     NoClaims { members: Vec<String> },
     /// The spec has no claims, so it cannot use these.
     Ephemeral { members: Vec<String> },
+    /// An earlier cluster has kept the claims, and the retention of this one would delete them.
+    Retained { members: Vec<String> },
     /// The claims were written in this namespace.
     OtherNamespace { namespace: String },
     /// The backup of the spec was restored to these claims already.
@@ -25,6 +27,8 @@ pub enum ExistingData {
     PodsBeforeRestore { members: Vec<String> },
     /// The spec names a backup, and member objects of another cluster exist.
     MembersBeforeRestore { members: Vec<String> },
+    /// The spec names a source, and claims or Pods of another cluster exist.
+    BeforeMigration { members: Vec<String>, pods: Vec<String> },
     /// They have appeared after the first member got its volume.
     Late { members: Vec<String> },
     /// These Pods are in the client Service, and not in the membership.
@@ -60,6 +64,13 @@ impl ExistingData {
                  cannot use; to start empty, run {}, which deletes nothing",
                 release(members)
             ),
+            ExistingData::Retained { members } => format!(
+                "an earlier cluster of this name has kept its volume claims, which this one would \
+                 delete; to continue with their data, set spec.storage.retention to Retain, or \
+                 {again} and create it with `adopt: true` in spec.bootstrap; to start empty, run \
+                 {}, which deletes nothing",
+                release(members)
+            ),
             ExistingData::OtherNamespace { namespace } => format!(
                 "the volume claims were written in the namespace {namespace}, and their members would \
                  connect to the cluster there; restore them into that namespace, or {again} and \
@@ -83,6 +94,18 @@ impl ExistingData {
                  restore, or without it to continue with their data",
                 members.join(", ")
             ),
+            ExistingData::BeforeMigration { members, pods } => {
+                let stop = format!("`kubectl delete pod {}`", pods.join(" "));
+                let stop = (!pods.is_empty()).then_some(stop);
+                let release = (!members.is_empty()).then(|| release(members));
+                let commands: Vec<String> = stop.into_iter().chain(release).collect();
+                format!(
+                    "volume claims or pods of an earlier cluster of this name may have newer data \
+                     than the source; to continue with them, {again} and create it without \
+                     spec.migration; to migrate the source instead, run {}, which keeps the claims",
+                    commands.join(" and ")
+                )
+            }
             ExistingData::Late { members } => format!(
                 "objects of {} have appeared while the cluster was starting empty; to continue with \
                  their data, {again}, which keeps their volume claims, and create it again",

@@ -492,6 +492,7 @@ impl Scenario {
                 world.recorded =
                     planner::Recorded { member_number_next: 0, ..planner::Recorded::default() };
             }
+            "lost-migration" => world.has_lost_migration = first != "removed",
             "forget-statuses" => forget_statuses(world),
             "learners-max" => world.learners_max = first.parse().unwrap(),
             "recover-malformed" => world.desired.recover_malformed = Some(first.to_owned()),

@@ -82,6 +82,7 @@ pub(crate) struct World {
     pub class: u8,
     pub resizer: Resizer,
     pub moving: Option<Moving>,
+    pub has_lost_migration: bool,
 }
 
 pub(crate) const MISSING_CLASS: u8 = u8::MAX;
@@ -338,6 +339,7 @@ impl World {
             class: 0,
             resizer: Resizer::Online,
             moving: None,
+            has_lost_migration: false,
         }
     }
 
@@ -616,6 +618,7 @@ impl World {
                 .cloned()
                 .collect(),
             migration: self.observe_migration(),
+            has_lost_migration: self.has_lost_migration,
         }
     }
 

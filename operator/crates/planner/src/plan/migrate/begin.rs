@@ -3,7 +3,7 @@
 use std::ops::ControlFlow::{Break, Continue};
 
 use super::super::{Next, Planner};
-use crate::{Action, Check, Migration, Side, Stage, Until, WaitingOn};
+use crate::{Action, Check, Migration, Part, Side, Stage, Until, WaitingOn};
 
 impl Planner<'_> {
     /// Takes the place of the bootstrap: a cluster that is to join a source never starts empty.
@@ -34,6 +34,15 @@ impl Planner<'_> {
         }
         if migration.rollback {
             return self.wait(WaitingOn::HandedOver);
+        }
+        // After a rollback, the claims are those of this migration.
+        if migration.stage.is_none() {
+            if self.facts.observed.kept_volumes.is_none() {
+                return self.unreadable(&self.facts.observed.desired.cluster, Part::KeptVolumes);
+            }
+            if let Some(data) = self.facts.data_before_migration() {
+                return self.wait(WaitingOn::ExistingData(data));
+            }
         }
         match &migration.check {
             Check::Absent => Next::Act(Action::StartCheck),

@@ -6,7 +6,7 @@ use planner::{
 };
 
 use super::ETCD;
-use crate::world::World;
+use crate::world::{RetainedClaim, World};
 
 /// Follows the plan until it waits for the owner. Returns the actions that the source notices.
 fn run(world: &mut World) -> Vec<String> {
@@ -107,6 +107,43 @@ fn a_member_that_the_source_has_added_stops_the_migration_but_not_its_rollback()
         step(&mut world);
     }
     assert_eq!(world.migration_result(), Some(Ok(())));
+}
+
+#[test]
+fn no_migration_hides_the_claims_or_pods_of_an_earlier_cluster() {
+    let mut world = World::from_etcd(3, 3, false);
+    let mut claim = RetainedClaim { released: false, written: true, cluster: 1 };
+    world.kept.insert(0, claim);
+    world.kept_pods.insert(0);
+    let assert_waits_for = |world: &World, commands: &str| {
+        let observed = world.observe();
+        let plan = plan(&observed, &world.policy);
+        assert_eq!((plan.action, plan.waiting[0].reason()), (None, "ExistingData"));
+        let message = plan.waiting[0].message(&observed);
+        assert!(
+            message.contains(commands) && message.contains("without spec.migration"),
+            "{message}"
+        );
+    };
+    assert_waits_for(&world, "run `kubectl delete pod x-0` and `kubectl label pvc data-x-0 ");
+    world.kept_pods.clear();
+    assert_waits_for(&world, "run `kubectl label pvc data-x-0 ");
+    claim.released = true;
+    world.kept.insert(0, claim);
+    run(&mut world);
+    assert_eq!(progress(&world).phase, MigrationPhase::Joined);
+}
+
+#[test]
+fn a_deletion_at_any_step_before_the_approval_leaves_no_claim_that_blocks_a_retry() {
+    let mut world = World::from_etcd(3, 3, false);
+    while progress(&world).phase != MigrationPhase::Joined {
+        step(&mut world);
+        let mut deleted = world.clone();
+        deleted.desired.deletion_requested = true;
+        run_until(&mut deleted, |world| world.gone);
+        assert!(deleted.kept.values().all(|claim| claim.released), "{}", world.line());
+    }
 }
 
 /// Takes the next action, or lets a moment pass.
