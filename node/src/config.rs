@@ -136,8 +136,14 @@ fn deprecated(given: &Given, warn: &mut Vec<String>) -> Result<()> {
             "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input.",
         ),
     ];
-    let has_effect = |flag| flag == "v2-deprecation" && member::may_drop_v2_keys(given);
-    let given = flags.iter().filter(|(flag, _)| given.is_set(flag) && !has_effect(*flag));
+    if member::may_drop_v2_keys(given) {
+        // etcd's own tests expect its warning for this value too.
+        warn.push(format!(
+            "unlike etcd 3.7, Quorate follows --v2-deprecation={}: keys of the v2 API are dropped",
+            member::V2_DROP_DATA
+        ));
+    }
+    let given = flags.iter().filter(|(flag, _)| given.is_set(flag));
     warn.extend(given.map(|(_, words)| (*words).to_owned()));
     Ok(())
 }
