@@ -44,7 +44,7 @@ use crate::kubernetes::by_cluster::{ByCluster, ClusterOf};
 use crate::kubernetes::namespaces::Terminating;
 use crate::kubernetes::queue::{self, Action};
 use crate::kubernetes::requests::answer;
-use crate::kubernetes::{caches, unreadable};
+use crate::kubernetes::{changes, unreadable};
 use crate::status::faults;
 
 /// A reconcile that takes longer is abandoned and repeated.
@@ -110,7 +110,7 @@ fn watch<K: Kind>(
     cluster_of: ClusterOf<K>,
 ) -> (ByCluster<K>, BoxStream<'static, Arc<K>>) {
     let events = unreadable::watch(&context.client, namespace, watcher::Config::default());
-    caches::cached(events, cluster_of)
+    changes::cached(events, cluster_of)
 }
 
 /// The backups whose finalizer must be removed before the operator loses its Role; see
@@ -123,7 +123,7 @@ fn in_terminating_namespaces(
     let names =
         ticks.map(move |()| terminating.reported()).filter(|names| ready(!names.is_empty()));
     let held = names.flat_map(move |names| {
-        futures::stream::iter(caches::matching(&backups, |backup| {
+        futures::stream::iter(changes::matching(&backups, |backup| {
             !backup.finalizers().is_empty()
                 && backup.namespace().is_some_and(|name| names.contains(&name))
         }))

@@ -2,6 +2,7 @@
 
 pub(crate) mod by_cluster;
 pub(crate) mod caches;
+pub(crate) mod changes;
 pub(crate) mod lease;
 pub(crate) mod managed_fields;
 pub(crate) mod namespaces;

@@ -30,7 +30,7 @@ use super::record::{self, Origin, Record};
 use super::shared::{Backups, POLL, RETRY};
 use super::state::{State, created, has_passed, is_available, is_hibernated};
 use super::task::{self, creation_message};
-use crate::kubernetes::caches::matching;
+use crate::kubernetes::changes::matching;
 use crate::kubernetes::requests::{merging, posting, set_finalizer};
 use crate::observe::backup_pods;
 

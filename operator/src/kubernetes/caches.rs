@@ -5,22 +5,20 @@
 //! conditional.
 
 use std::fmt::Debug;
-use std::hash::Hash;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crd::{QuorateCluster, QuorateMember};
-use futures::stream::{BoxStream, SelectAll};
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod, PodSpec, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::runtime::reflector::{self, ObjectRef, Store};
+use kube::runtime::reflector::{ObjectRef, Store};
 use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Client, Resource, ResourceExt as _};
 use manifests::CLUSTER_LABEL;
 
 use super::by_cluster::{ByCluster, ClusterOf};
+use super::changes::{Triggers, cached};
 use super::namespaces::Terminating;
 use super::other_policies::OtherPolicies;
 use super::unreadable::watch;
@@ -46,9 +44,6 @@ pub(crate) struct Caches {
     /// leases of operators for a single namespace; `None` where this is such an operator itself
     pub operators: Option<Store<Lease>>,
 }
-
-/// The clusters to reconcile, one item per event of a watch.
-pub(crate) type Triggers = SelectAll<BoxStream<'static, ObjectRef<QuorateCluster>>>;
 
 impl Caches {
     /// Starts the watches. The caches fill while the triggers are read.
@@ -192,45 +187,6 @@ where
     cache
 }
 
-/// A cache, and its changed objects. The objects of a list follow when the cache has all of them, since
-/// it gets none before the last page.
-pub(crate) fn cached<K>(
-    events: impl Stream<Item = watcher::Result<watcher::Event<K>>> + Send + 'static,
-    cluster_of: ClusterOf<K>,
-) -> (ByCluster<K>, BoxStream<'static, Arc<K>>)
-where
-    K: Resource<DynamicType = ()> + Clone + Debug + Send + Sync + 'static,
-{
-    let (reader, writer) = reflector::store::<K>();
-    let cache = ByCluster::new(reader, cluster_of);
-    let index = cache.clone();
-    let events = events.default_backoff().reflect(writer);
-    let changes = events.flat_map(move |event| {
-        event.iter().for_each(|event| index.update(event));
-        futures::stream::iter(match event {
-            Ok(watcher::Event::Apply(object) | watcher::Event::Delete(object)) => {
-                vec![Arc::new(object)]
-            }
-            Ok(watcher::Event::InitDone) => index.store.state(),
-            Ok(_) => Vec::new(),
-            Err(error) => {
-                tracing::warn!(kind = %K::kind(&()), %error, "the watch was interrupted");
-                Vec::new()
-            }
-        })
-    });
-    (cache, changes.boxed())
-}
-
-/// All objects of a store for which `passes` returns true.
-pub(crate) fn matching<K>(store: &Store<K>, passes: impl Fn(&K) -> bool) -> Vec<Arc<K>>
-where
-    K: Resource<DynamicType = ()> + Clone + 'static,
-    K::DynamicType: Hash + Eq,
-{
-    store.state().into_iter().filter(|object| passes(object)).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -239,7 +195,7 @@ mod tests {
 
     #[tokio::test]
     async fn all_tasks_that_wait_for_a_cache_continue_when_it_is_filled() {
-        let (store, mut writer) = reflector::store::<Pod>();
+        let (store, mut writer) = kube::runtime::reflector::store::<Pod>();
         let waiting =
             [store.clone(), store].map(|store| tokio::spawn(async move { filled(&store).await }));
         tokio::task::yield_now().await;

@@ -17,7 +17,7 @@ use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Api, Client, ResourceExt as _};
 use parking_lot::Mutex;
 
-use super::caches::{Triggers, matching};
+use super::changes::{Triggers, matching};
 use super::requests::answer;
 
 /// Time between two watches; less than the five seconds in which the operator has to act.

@@ -11,7 +11,7 @@ use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Api, Client, ResourceExt as _};
 
 use super::by_cluster::ByCluster;
-use super::caches::{Triggers, cached, matching};
+use super::changes::{Triggers, cached, matching};
 use super::unreadable;
 
 /// The policies by namespace.

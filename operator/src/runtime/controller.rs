@@ -13,7 +13,7 @@ use crate::context::{Context, Scope};
 use crate::error::Error;
 use crate::intervals::{AFTER_ACTION, AT_REST, backoff};
 use crate::isolation::Fault;
-use crate::kubernetes::caches::Triggers;
+use crate::kubernetes::changes::Triggers;
 use crate::kubernetes::queue::{self, Action};
 use crate::observe::objects::cached_objects;
 use crate::reconcile::reconcile;

@@ -31,6 +31,9 @@ const LOST_AND_FOUND: &str = "lost+found";
 /// Created by a member, also by etcd, to check that the directory is writable.
 const TOUCH: &str = ".touch";
 
+/// The note of how far the last segment is durable.
+pub(crate) const SYNCED: &str = "synced";
+
 /// Foreign files listed in an error; a directory may hold thousands.
 const FOREIGN_NAMES_MAX: usize = 5;
 
@@ -83,7 +86,7 @@ pub(crate) fn reject_foreign_files(disk: &dyn Disk, dir: &Path) -> Result<(), Er
 }
 
 fn is_leftover(disk: &dyn Disk, dir: &Path, name: &str) -> bool {
-    if name == LOST_AND_FOUND || name == TOUCH || name == crate::synced::NAME {
+    if name == LOST_AND_FOUND || name == TOUCH || name == SYNCED {
         return true;
     }
     // The caller returns AlreadyExists for these, which is the better error.

@@ -27,9 +27,7 @@ use platform::{Disk, DiskFile, OpenMode};
 
 use crate::decode::Segment;
 use crate::error::Error;
-
-/// The name of the file in the directory of the log.
-pub(crate) const NAME: &str = "synced";
+use crate::names::SYNCED;
 
 const MAGIC: &[u8; 4] = b"qws1";
 const LAST_BYTES: usize = 16;
@@ -69,7 +67,7 @@ impl Synced {
     /// running member may write on.
     pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Option<Synced> {
         let mut bytes = [0; NOTE_BYTES];
-        disk.open(&dir.join(NAME), OpenMode::Read).ok()?.read_exact_at(&mut bytes, 0).ok()?;
+        disk.open(&dir.join(SYNCED), OpenMode::Read).ok()?.read_exact_at(&mut bytes, 0).ok()?;
         let (sequence, rest) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
         let (offset, rest) = rest.split_first_chunk()?;
         let synced = Synced {
@@ -128,7 +126,7 @@ impl Note {
     /// Replaces an existing note durably. It may be ahead of a restored log, and after a power failure
     /// it would make a torn write look like damage.
     pub(crate) fn begin(disk: &Arc<dyn Disk>, dir: &Path, synced: Synced) -> Note {
-        let path = dir.join(NAME);
+        let path = dir.join(SYNCED);
         let replace = || -> io::Result<_> {
             let file = disk.open(&path, OpenMode::ReadWrite)?;
             file.write_all_at(&synced.encode(), 0)?;

@@ -27,7 +27,7 @@ use crate::names::{self, SegmentName};
 use crate::open::{self, Recovered};
 use crate::record::{self, Metadata, SnapshotRecord, kind};
 use crate::spare::{Preallocation, Spare, reserve_segment};
-use crate::synced::{self, Note, Synced};
+use crate::synced::{Note, Synced};
 use crate::zeros::Zeros;
 use crate::{SEGMENT_BYTES, exists};
 
@@ -411,7 +411,7 @@ impl Wal {
     pub fn discard(self) -> Result<(), Error> {
         let next = self.spare.lock().close().map(|(path, _)| path);
         // It may not exist, and a new log replaces it.
-        let _ = self.disk.remove_file(&self.dir.join(synced::NAME));
+        let _ = self.disk.remove_file(&self.dir.join(names::SYNCED));
         let segments = self.files.iter();
         let segments = segments.map(|(name, _)| self.dir.join(name.to_string()));
         for path in next.into_iter().chain(segments) {

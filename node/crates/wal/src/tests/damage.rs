@@ -59,7 +59,7 @@ fn zeros_before_a_synced_record_are_not_the_end_of_the_log() {
     for is_reopened in [false, true] {
         let (disk, offsets) = log(3);
         if is_reopened {
-            overwrite(&disk, synced::NAME, 0, b"invalid");
+            overwrite(&disk, names::SYNCED, 0, b"invalid");
             open(&disk).unwrap();
         }
         overwrite(&disk, SEGMENT, offsets[1], &[0; 512]);
@@ -70,7 +70,7 @@ fn zeros_before_a_synced_record_are_not_the_end_of_the_log() {
 #[test]
 fn a_note_next_to_an_older_copy_of_the_log_is_no_damage() {
     let (disk, offsets) = log(1);
-    overwrite(&disk, synced::NAME, 0, &content(&log(5).0, synced::NAME));
+    overwrite(&disk, names::SYNCED, 0, &content(&log(5).0, names::SYNCED));
     // A copy of a running member can have a part of later records after a gap.
     overwrite(&disk, SEGMENT, offsets[1] + 1024, &[7; 512]);
     let (mut wal, recovered) = open(&disk).unwrap();
@@ -86,7 +86,7 @@ fn a_note_next_to_an_older_copy_of_the_log_is_no_damage() {
 #[test]
 fn a_torn_write_after_records_that_etcd_has_appended_is_cut_off() {
     let (disk, offsets) = log(3);
-    overwrite(&disk, synced::NAME, 0, &content(&log(1).0, synced::NAME));
+    overwrite(&disk, names::SYNCED, 0, &content(&log(1).0, names::SYNCED));
     flip(&disk, &dir().join(SEGMENT), offsets[2] + 100);
     assert_eq!(open(&disk).unwrap().1.entries.len(), 2);
 }
@@ -95,7 +95,7 @@ fn a_torn_write_after_records_that_etcd_has_appended_is_cut_off() {
 fn a_damaged_note_is_ignored() {
     for offset in 0..40 {
         let (disk, offsets) = log(2);
-        flip(&disk, &dir().join(synced::NAME), offset);
+        flip(&disk, &dir().join(names::SYNCED), offset);
         flip(&disk, &dir().join(SEGMENT), offsets[1] + 100);
         assert_eq!(read(&disk, dir(), &SnapshotRecord::default()).unwrap().entries.len(), 1);
     }
@@ -105,7 +105,7 @@ fn a_damaged_note_is_ignored() {
 fn without_a_note_nothing_is_cut_that_the_database_has_applied() {
     for is_torn in [true, false] {
         let (disk, offsets) = log(3);
-        disk.remove_file(&dir().join(synced::NAME)).unwrap();
+        disk.remove_file(&dir().join(names::SYNCED)).unwrap();
         overwrite(
             &disk,
             SEGMENT,
@@ -128,8 +128,8 @@ fn without_a_note_nothing_is_cut_that_the_database_has_applied() {
 fn the_note_of_a_release_is_read() {
     let (disk, offsets) = log(3);
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/synced-0.3.0");
-    disk.remove_file(&dir().join(synced::NAME)).unwrap();
-    overwrite(&disk, synced::NAME, 0, &std::fs::read(fixture).unwrap());
+    disk.remove_file(&dir().join(names::SYNCED)).unwrap();
+    overwrite(&disk, names::SYNCED, 0, &std::fs::read(fixture).unwrap());
     overwrite(&disk, SEGMENT, offsets[1], &[0; 512]);
     assert_damaged_at(&disk, offsets[1]);
 }
