@@ -12,6 +12,9 @@ const PAGE_WORDS_MAX: usize = 2_000;
 /// Any other page has about 300 lines at most.
 const PAGE_LINES_MAX: usize = 320;
 
+/// It grows with each release, and an upgrader reads only the sections after their version.
+const CHANGELOG: &str = "CHANGELOG.md";
+
 /// A test of the planner writes the listings of this page.
 const PLANNER_TRACES: &str = "docs/reference/planner-traces.md";
 
@@ -22,7 +25,7 @@ pub(super) fn check(files: &Texts) -> Vec<String> {
         if file.starts_with("docs/") && !file.starts_with("docs/decisions/") {
             let words = text.split_whitespace().count();
             problems.extend(too_long(file, words, "words", PAGE_WORDS_MAX));
-        } else {
+        } else if file != CHANGELOG {
             problems.extend(too_long(file, text.lines().count(), "lines", PAGE_LINES_MAX));
         }
     }
@@ -68,6 +71,7 @@ mod tests {
         let text = "a\n".repeat(50_000);
         assert_eq!(problems("docs/reference/a.md", &format!("{}\n{text}", reference::HEADER)), "");
         assert_eq!(problems(PLANNER_TRACES, &text), "");
+        assert_eq!(problems(CHANGELOG, &text), "");
         assert_eq!(problems("docs/a.svg", &text), "");
     }
 }
