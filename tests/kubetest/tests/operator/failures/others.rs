@@ -60,6 +60,11 @@ fn foreign_objects_are_reported_and_not_changed() {
             let message = object["status"]["blocked"]["message"].to_string();
             let message = message.to_lowercase();
             remaining.iter().copied().find(|path| {
+                // A claim could hold data, so the cluster waits before it begins.
+                if let Some(claim) = path.strip_prefix("persistentvolumeclaim/") {
+                    let waiting = object["status"]["waiting"].to_string();
+                    return waiting.contains(&format!("kubectl label pvc {claim} "));
+                }
                 message.contains(&format!("there is a {} that is not", path.replace('/', " ")))
             })
         };
