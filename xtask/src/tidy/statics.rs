@@ -10,18 +10,18 @@ const FOLDER: &str = "node/crates/rpc/src/";
 /// The allowed statics, by their file and their name.
 const ALLOWED: &[(&str, &str)] = &[
     // Constants.
-    ("gateway/routes.rs", "ROUTES"),
-    ("grpc/response.rs", "SUCCESS"),
-    ("grpc/response.rs", "USUAL_HEADERS"),
+    ("transport/gateway/routes.rs", "ROUTES"),
+    ("transport/grpc/response.rs", "SUCCESS"),
+    ("transport/grpc/response.rs", "USUAL_HEADERS"),
     ("handlers/kv.rs", "READ_INLINE_BYTES_MAX"),
-    ("metadata.rs", "NONE"),
+    ("transport/metadata.rs", "NONE"),
     ("methods.rs", "METHODS"),
     ("methods.rs", "RULES"),
-    ("read_turns.rs", "LARGE_READ_BYTES"),
+    ("shared/read_turns.rs", "LARGE_READ_BYTES"),
     // A task-local value that exists only while one request arrives.
-    ("memory/waiting.rs", "WAS_PAUSED"),
+    ("limits/memory/waiting.rs", "WAS_PAUSED"),
     // A thread's buffer for reads, whose content is not used after the poll that has filled it.
-    ("session.rs", "INPUT"),
+    ("transport/session.rs", "INPUT"),
 ];
 
 /// Returns the statics that are not in [`ALLOWED`], and the entries of it that do not exist.

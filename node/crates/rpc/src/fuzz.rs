@@ -3,10 +3,10 @@
 use ::fuzz::{mutate, pick};
 use bytes::Bytes;
 
-use crate::gateway::from_json::to_protobuf;
-use crate::gateway::routes::route;
-use crate::gateway::split::Splitter;
-use crate::intake::Intake;
+use crate::limits::intake::Intake;
+use crate::transport::gateway::from_json::to_protobuf;
+use crate::transport::gateway::routes::route;
+use crate::transport::gateway::split::Splitter;
 
 const REQUESTS: [(&str, &str); 3] = [
     ("/v3/kv/put", r#"{"key":"YQ==","value":"\/\/4\r\n","lease":"1e2","x":["}\"\\",{}]} {}"#),

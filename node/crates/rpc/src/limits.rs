@@ -1,5 +1,17 @@
-//! Counts the requests that fail at a limit of docs/reference/limits.md, which their gRPC code does
-//! not identify, and how often connections reach the limits of HTTP/2.
+//! The file descriptors (`connections`), the memory (`memory`, `footprint`) and the time (`arrival`)
+//! that clients may use.
+//!
+//! This file counts the requests that fail at a limit of docs/reference/limits.md, which their gRPC
+//! code does not identify, and how often connections reach the limits of HTTP/2.
+
+pub(crate) mod arrival;
+pub(crate) mod backlog;
+pub(crate) mod connections;
+pub(crate) mod delivery;
+pub(crate) mod footprint;
+pub(crate) mod intake;
+pub(crate) mod memory;
+pub(crate) mod unread;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -22,18 +22,20 @@ use api::health::{HealthCheckRequest, HealthListRequest};
 use api::{v3electionpb, v3lockpb};
 use audit::subjects::{self, always, only_denials};
 
-use crate::admission;
-use crate::audited;
-use crate::context::{CallInfo, Context};
+use crate::call::admission;
+use crate::call::audited;
+use crate::call::context::{CallInfo, Context};
+use crate::call::invoke::{self, Front};
+use crate::call::rules::Basis::{CaughtUp, Current, Own};
+use crate::call::rules::Needs::{self, CheckedByHandler, Nothing, Root, User};
+use crate::call::rules::Rules;
+use crate::call::withdrawal::WhileWithdrawn::{
+    Explained, NotExecuted, NotExecutedByFollower, Served,
+};
 use crate::handlers::{auth, cluster, election, kv, lease, lock, maintenance, usage, watch};
-use crate::invoke::{self, Front};
 use crate::method::{Kind, METHODS_CAPACITY, Method};
-use crate::rules::Basis::{CaughtUp, Current, Own};
-use crate::rules::Needs::{self, CheckedByHandler, Nothing, Root, User};
-use crate::rules::Rules;
-use crate::spans;
+use crate::observation::spans;
 use crate::status::Status;
-use crate::withdrawal::WhileWithdrawn::{Explained, NotExecuted, NotExecutedByFollower, Served};
 
 /// A membership change checks the permission again when it has found the leader. Without a quorum
 /// it can therefore still be refused at once, with the reason.

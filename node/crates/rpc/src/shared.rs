@@ -3,20 +3,25 @@
 //! This crate has no static that can change, so several members can run in one process. [`Shared`] only
 //! creates and lists the parts. No part refers to it, and a component receives the parts that it uses.
 
+pub(crate) mod cold_reads;
+pub(crate) mod locks;
+pub(crate) mod read_turns;
+pub(crate) mod relay;
+
 use std::sync::Arc;
 
 use tokio::sync::{Mutex, Semaphore};
 
-use crate::call_metrics::CallMetrics;
-use crate::client_usage::ClientUsage;
 use crate::config::ProcessLimits;
-use crate::connections::Connections;
-use crate::http_metrics::HttpMetrics;
-use crate::intake::Intake;
 use crate::limits::LimitCounts;
-use crate::locks::Locks;
-use crate::memory::Memory;
-use crate::scans::Scans;
+use crate::limits::connections::Connections;
+use crate::limits::intake::Intake;
+use crate::limits::memory::Memory;
+use crate::observation::call_metrics::CallMetrics;
+use crate::observation::client_usage::ClientUsage;
+use crate::observation::http_metrics::HttpMetrics;
+use crate::observation::scans::Scans;
+use crate::shared::locks::Locks;
 
 /// Changes that run on for the audit log after their clients have cancelled them. A large one counts as
 /// several. The lines of further ones have the effect `unknown`.
@@ -75,10 +80,10 @@ mod tests {
     use tls::Remote;
 
     use super::*;
-    use crate::client_usage::{Caller, ThreadUsage};
     use crate::limits::Limit;
-    use crate::memory::{Held, Level};
+    use crate::limits::memory::{Held, Level};
     use crate::method::{Kind, Method};
+    use crate::observation::client_usage::{Caller, ThreadUsage};
 
     const PUT: &Method =
         &Method { service: "etcdserverpb.KV", name: "Put", kind: Kind::Unary, index: 0 };

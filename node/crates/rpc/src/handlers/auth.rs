@@ -13,7 +13,7 @@ use auth::Identity;
 use server::member::access::Credentials;
 
 pub(crate) use self::grant::{role_grant_permission, user_grant_role};
-use crate::context::Context;
+use crate::call::context::Context;
 use crate::status::Status;
 
 /// `Auth.AuthStatus`

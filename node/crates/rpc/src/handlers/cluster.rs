@@ -7,9 +7,9 @@ use membership::{Member, MemberId};
 use server::member::access::Credentials;
 use server::reconfig_check::digest::Digest;
 
-use crate::admission;
+use crate::call::admission;
+use crate::call::context::{ChangeOptions, Context};
 use crate::config::Config;
-use crate::context::{ChangeOptions, Context};
 use crate::limits::{Limit, LimitCounts};
 use crate::status::Status;
 

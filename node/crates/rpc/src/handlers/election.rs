@@ -22,14 +22,14 @@ use super::mutex::requests::{self, Prefix};
 use super::mutex::watcher::Watcher;
 use super::mutex::{self, retry::retry, without_code};
 use super::reader::Reader;
-use crate::admission;
-use crate::audited;
-use crate::context::{CallInfo, Context};
-use crate::handled::Deleting;
-use crate::memory::LockMemory;
+use crate::call::admission;
+use crate::call::audited;
+use crate::call::context::{CallInfo, Context};
+use crate::call::handled::Deleting;
+use crate::call::stream::{Encode, Responses, Room, Sender};
+use crate::call::withdrawal;
+use crate::limits::memory::LockMemory;
 use crate::status::Status;
-use crate::stream::{Encode, Responses, Room, Sender};
-use crate::withdrawal;
 
 /// Responses of `Observe` that are queued for the client.
 const LEADERS_WAITING: usize = 4;

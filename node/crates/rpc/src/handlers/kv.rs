@@ -19,12 +19,12 @@ use tokio::task::spawn_blocking;
 use self::ranged::Ranged;
 use self::slow_read::TimedRange;
 pub(crate) use self::stream::range_stream;
-use crate::cold_reads::without_disk;
+use crate::call::context::Context;
 use crate::config::Config;
-use crate::context::Context;
+use crate::limits::memory::{self, Held, Line, Memory, ReadMeter};
 use crate::limits::{Limit, LimitCounts};
-use crate::memory::{self, Held, Line, Memory, ReadMeter};
-use crate::read_turns::ReadTurn;
+use crate::shared::cold_reads::without_disk;
+use crate::shared::read_turns::ReadTurn;
 use crate::status::Status;
 
 /// Reads with a larger result run on another thread, so that other clients and health checks do not

@@ -8,13 +8,13 @@ use apply::PermissionCheck;
 use prost::Message as _;
 use server::member::access::Credentials;
 
-use crate::admission;
-use crate::audited;
-use crate::context::{CallInfo, Context};
-use crate::spans;
+use crate::call::admission;
+use crate::call::audited;
+use crate::call::context::{CallInfo, Context};
+use crate::call::stream::{Encode, Requests, Responses, Sender};
+use crate::call::withdrawal;
+use crate::observation::spans;
 use crate::status::Status;
-use crate::stream::{Encode, Requests, Responses, Sender};
-use crate::withdrawal;
 
 /// Keep-alive responses that are queued for the client.
 const KEEP_ALIVES_WAITING: usize = 16;

@@ -8,8 +8,8 @@ use server::member::access::Credentials;
 
 use super::kv;
 use super::mutex::{self, without_code};
-use crate::context::Context;
-use crate::handled::Deleting;
+use crate::call::context::Context;
+use crate::call::handled::Deleting;
 use crate::status::Status;
 
 /// `Lock.Lock`: returns when the lease holds the lock.

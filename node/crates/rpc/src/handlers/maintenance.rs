@@ -11,10 +11,10 @@ use server::loops::snapshots::Pinned;
 use server::member::access::Credentials;
 use sha2::{Digest as _, Sha256};
 
-use crate::context::{ChangeOptions, Context};
-use crate::rules::{Basis, Needs};
+use crate::call::context::{ChangeOptions, Context};
+use crate::call::rules::{Basis, Needs};
+use crate::call::stream::{Encode, Responses, Sender};
 use crate::status::Status;
-use crate::stream::{Encode, Responses, Sender};
 
 /// Bytes of the file in one message of a snapshot (etcd `snapshotSendBufferSize`); `etcdutl
 /// snapshot restore` expects a multiple of 512.

@@ -21,7 +21,7 @@
 //! - [`requests`]: the keys and the transactions.
 //! - [`watcher`], [`waiting`]: keep one queue for each lock up to date.
 //! - [`mod@retry`]: repeats a step across a change of the raft leader.
-//! - [`crate::locks`]: the queues, and the claims that decide who may delete a key.
+//! - [`crate::shared::locks`]: the queues, and the claims that decide who may delete a key.
 
 pub(super) mod requests;
 pub(super) mod retry;
@@ -44,15 +44,15 @@ use tokio::sync::oneshot;
 use self::requests::{Contender, Enqueued};
 use self::retry::retry;
 use super::{kv, lease};
-use crate::admission;
-use crate::context::Context;
-use crate::handled::at_revision;
-use crate::locks::claims::{Claim, Share};
-use crate::locks::queue::Turn;
-use crate::memory::LockMemory;
-use crate::rules::{Basis, Needs};
+use crate::call::admission;
+use crate::call::context::Context;
+use crate::call::handled::at_revision;
+use crate::call::rules::{Basis, Needs};
+use crate::call::withdrawal;
+use crate::limits::memory::LockMemory;
+use crate::shared::locks::claims::{Claim, Share};
+use crate::shared::locks::queue::Turn;
 use crate::status::Status;
-use crate::withdrawal;
 
 /// The TTL of the lease that is granted for a request without one, as in etcd.
 const DEFAULT_TTL_SECONDS: i64 = 60;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use mvcc::watch::Permit;
 use server::member::access::Credentials;
 
-use crate::context::Context;
+use crate::call::context::Context;
 
 pub(crate) struct Reader {
     context: Arc<Context>,

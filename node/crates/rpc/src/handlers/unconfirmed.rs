@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use server::member::access::Credentials;
 use tokio::sync::Notify;
 
-use crate::context::Context;
+use crate::call::context::Context;
 use crate::status::Status;
 
 /// Memory of the ranges in a batch. Beyond it they are replaced by the range of all keys, so that

@@ -8,7 +8,7 @@ use metrics::Text;
 use server::member::access::Credentials;
 use usage::{Rate, Report, Request};
 
-use crate::context::Context;
+use crate::call::context::Context;
 use crate::status::Status;
 
 /// Series of each metric, in addition to the one for the rest.

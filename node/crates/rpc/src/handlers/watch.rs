@@ -23,14 +23,15 @@ use tokio::sync::{Mutex, Notify};
 use self::direct::Direct;
 use super::reader::Reader;
 use super::unconfirmed::Unconfirmed;
-use crate::audited::AuditedCall;
-use crate::cold_reads::without_disk;
-use crate::context::{CallInfo, Context};
+use crate::call::admission;
+use crate::call::audited::AuditedCall;
+use crate::call::context::{CallInfo, Context};
+use crate::call::stream::{Encode, Requests, Responses, Room, Sender};
+use crate::call::withdrawal;
 use crate::limits::Limit;
+use crate::observation::spans;
+use crate::shared::cold_reads::without_disk;
 use crate::status::Status;
-use crate::stream::{Encode, Requests, Responses, Room, Sender};
-use crate::withdrawal;
-use crate::{admission, spans};
 
 /// Encoded responses between the stream's queue and the socket.
 const RESPONSES_WAITING: usize = 16;
@@ -345,7 +346,7 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-    use crate::relay::Due;
+    use crate::shared::relay::Due;
 
     #[tokio::test]
     async fn only_a_stream_with_many_watchers_waits_for_its_removal() {

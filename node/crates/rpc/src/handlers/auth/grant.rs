@@ -10,7 +10,7 @@ use auth::GrantPlan;
 use server::member::access::Credentials;
 
 use super::change;
-use crate::context::Context;
+use crate::call::context::Context;
 use crate::status::Status;
 
 /// A grant is repeated if another member has changed the role between its plan and its entry. After

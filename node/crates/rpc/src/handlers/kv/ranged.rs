@@ -7,7 +7,7 @@ use prost::encoding::{DecodeContext, WireType};
 use prost::{DecodeError, Message};
 use server::reconfig_check::digest::Digest;
 
-use crate::handled::{Handled, at_revision};
+use crate::call::handled::{Handled, at_revision};
 
 /// It is encoded as a [`pb::RangeResponse`], with the fields in their usual order.
 #[derive(Debug)]

@@ -12,10 +12,10 @@ use prost::Message as _;
 use server::member::access::Credentials;
 
 use super::read_permitted;
-use crate::context::Context;
-use crate::memory::Held;
+use crate::call::context::Context;
+use crate::call::stream::{Encode, Responses, Sender};
+use crate::limits::memory::Held;
 use crate::status::Status;
-use crate::stream::{Encode, Responses, Sender};
 
 /// Chunks of a range stream that are queued for the client.
 const CHUNKS_WAITING: usize = 4;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use api::Code;
 use marks::mark;
 
-use crate::context::Context;
+use crate::call::context::Context;
 use crate::status::Status;
 
 /// The pause before the next attempt. A step can fail at once, for example during a transfer of the

@@ -10,10 +10,10 @@ use tokio::sync::{Notify, oneshot};
 
 use super::requests::{Contender, Prefix};
 use super::watcher::Watcher;
-use crate::context::Context;
+use crate::call::context::Context;
 use crate::handlers::kv;
-use crate::locks::queue::{Keys, Turn};
-use crate::memory::LockMemory;
+use crate::limits::memory::LockMemory;
+use crate::shared::locks::queue::{Keys, Turn};
 use crate::status::Status;
 
 /// More keys are sorted on another thread, so that other clients do not wait.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use mvcc::watch::{Response, WatchStream};
 use tokio::sync::Notify;
 
-use crate::context::Context;
+use crate::call::context::Context;
 use crate::handlers::reader::Reader;
 
 /// Watches one range.

@@ -8,10 +8,10 @@ use failpoint::failpoint;
 use mvcc::Mvcc;
 use mvcc::watch::{PriorRecords, Response, Sink};
 
-use crate::cold_reads::without_disk;
-use crate::context::Context;
+use crate::call::context::Context;
+use crate::call::stream::Bypass;
 use crate::handlers::unconfirmed::Unconfirmed;
-use crate::stream::Bypass;
+use crate::shared::cold_reads::without_disk;
 
 /// The direct path of one stream.
 #[derive(Clone)]
