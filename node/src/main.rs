@@ -64,9 +64,9 @@ fn dispatch(arguments: &[String]) -> ExitCode {
             migrate::main(&arguments[1..], review::command_line, mirror_member::read)
                 .unwrap_or_else(|error| command(Err(error), 2))
         }
-        Some("repair") => command(replace::main(&arguments[1..], repair_settings::read), 2),
+        Some("repair") => command(repair::main(&arguments[1..], repair_settings::read), 2),
         // Like every other error of this command.
-        Some("util") => command(offline::main(&arguments[1..]), 1),
+        Some("util") => command(util::main(&arguments[1..]), 1),
         Some(name @ ("grpc-proxy" | "gateway")) => usage(&format!(
             "the command {name} is not part of Quorate; run `etcd {name} start` with etcd's own program, which works in front of Quorate members"
         )),

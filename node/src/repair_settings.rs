@@ -1,7 +1,7 @@
 //! Reads the settings of the member that `quorate repair` replaces, with the code of a start.
 
 use anyhow::{Result, anyhow, ensure};
-use replace::{Certificates, Settings};
+use repair::{Certificates, Settings};
 use tls::Address;
 
 use crate::discover::{self, Discovery};
@@ -9,7 +9,7 @@ use crate::flags::Given;
 use crate::security::Security;
 use crate::{config, sources};
 
-/// See [`replace::ReadSettings`].
+/// See [`repair::ReadSettings`].
 pub(crate) fn read(arguments: &[String]) -> Result<Settings> {
     let given = Given::from_arguments(arguments).map_err(|error| anyhow!("{error}"))?;
     // The member logs them at each start.

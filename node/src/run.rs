@@ -274,14 +274,14 @@ async fn plan(
     config: &mut server::config::Config,
 ) -> Result<Start> {
     let has_log = bootstrap::has_log(disk, config)?;
-    let recovering = config.storage.member_dir().join(offline::RECOVERING_FILE);
+    let recovering = config.storage.member_dir().join(util::RECOVERING_FILE);
     if disk.exists(&recovering).unwrap_or(false) {
         bail!(
             "{} belongs to a recovery that has not ended, and this member's data would differ from that of its peers; repeat `quorate util recover`, or put back the copy that it has made",
             recovering.display()
         );
     }
-    let repairing = config.storage.data_dir.join(replace::RECORD_FILE);
+    let repairing = config.storage.data_dir.join(::repair::RECORD_FILE);
     if !has_log && disk.exists(&repairing).unwrap_or(false) {
         bail!(
             "{} belongs to a repair that has not ended, and this member must not start empty under its old ID; repeat `quorate repair`",

@@ -113,7 +113,7 @@ pub(crate) const CRATES: &[Crate] = &[
     normal("local", &["api", "cli", "client", "connect"]),
     normal("bench", &["api", "cli", "client", "connect", "local"]),
     normal(
-        "offline",
+        "util",
         &[
             "api",
             "apply",
@@ -132,7 +132,7 @@ pub(crate) const CRATES: &[Crate] = &[
     ),
     normal(
         "explain",
-        &["api", "cli", "client", "connect", "health", "offline", "platform", "quorum", "usage"],
+        &["api", "cli", "client", "connect", "health", "util", "platform", "quorum", "usage"],
     ),
     normal(
         "top",
@@ -171,7 +171,7 @@ pub(crate) const CRATES: &[Crate] = &[
         ],
     ),
     normal(
-        "replace",
+        "repair",
         &[
             "api",
             "cli",
@@ -179,7 +179,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "connect",
             "local",
             "membership",
-            "offline",
+            "util",
             "platform",
             "quorum",
             "server",
@@ -201,9 +201,9 @@ pub(crate) const CRATES: &[Crate] = &[
             "local",
             "migrate",
             "migration",
-            "offline",
+            "util",
             "platform",
-            "replace",
+            "repair",
             "rpc",
             "server",
             "telemetry",

@@ -6,7 +6,7 @@
 //! ```text
 //!   endpoints ─▶ poll ─────┐                    ┌─▶ text   for people
 //!                          ├▶ Observed ▶ report ┤
-//!   data dirs ─▶ offline ──┘    (data)   (pure) └─▶ json   for programs
+//!   data dirs ─▶ util ─────┘    (data)   (pure) └─▶ json   for programs
 //!                                    │
 //!                                  quorum: whether the strict reconfiguration check allows each step
 //! ```
@@ -108,8 +108,8 @@ pub fn main(arguments: &[String]) -> Result<()> {
     let disks = data_dirs
         .iter()
         .map(|dir| {
-            let paths = offline::Paths { data_dir: dir.into(), wal_dir: wal_dir.clone() };
-            observed::Disk::of(dir, offline::survey(&disk, &paths))
+            let paths = util::Paths { data_dir: dir.into(), wal_dir: wal_dir.clone() };
+            observed::Disk::of(dir, util::survey(&disk, &paths))
         })
         .collect();
     print(&create_report(target, disks, flags.json)?);

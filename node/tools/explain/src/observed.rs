@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use offline::survey::Error as SurveyError;
+use util::survey::Error as SurveyError;
 
 /// The input of a report.
 #[derive(Clone, Debug, Default)]
@@ -161,8 +161,8 @@ pub(crate) struct Stopped {
 }
 
 impl Disk {
-    /// Converts the result of [`offline::survey()`].
-    pub(crate) fn of(path: &str, survey: Result<offline::Survey, SurveyError>) -> Disk {
+    /// Converts the result of [`util::survey()`].
+    pub(crate) fn of(path: &str, survey: Result<util::Survey, SurveyError>) -> Disk {
         let found = match survey {
             Ok(survey) => Found::Stopped(Box::new(Stopped::of(&survey))),
             Err(SurveyError::Held { member, cluster, .. }) => {
@@ -175,7 +175,7 @@ impl Disk {
 }
 
 impl Stopped {
-    fn of(survey: &offline::Survey) -> Stopped {
+    fn of(survey: &util::Survey) -> Stopped {
         Stopped {
             cluster: survey.cluster,
             member: survey.member.0,

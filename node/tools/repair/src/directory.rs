@@ -52,8 +52,8 @@ impl Claim {
 pub(crate) fn inspect(storage: &Storage) -> Result<Files> {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let paths =
-        offline::Paths { data_dir: storage.data_dir.clone(), wal_dir: storage.wal_dir.clone() };
-    let (applied, members) = match offline::survey::database(&disk, &paths) {
+        util::Paths { data_dir: storage.data_dir.clone(), wal_dir: storage.wal_dir.clone() };
+    let (applied, members) = match util::survey::database(&disk, &paths) {
         Ok((applied, members)) => (applied.index, members),
         Err(error) if error.is_locked() => return Ok(Files::in_use()),
         // The log decides; a damaged database is no reason for a new ID.
