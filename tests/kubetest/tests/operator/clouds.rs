@@ -216,7 +216,7 @@ fn the_operator_uses_the_stores_of_the_page() {
         world.apply(&secret).unwrap();
     };
     let store = |kind: &str, change: Value| {
-        let mut blocks = pages::blocks_of("kubernetes/backup.md", "yaml").into_iter();
+        let mut blocks = pages::blocks_of("kubernetes/backup-stores.md", "yaml").into_iter();
         let block = blocks.find(|block| block.text.starts_with(kind)).unwrap();
         with(serde_yaml::from_str(&block.text).unwrap(), &json!({kind: change}))
     };

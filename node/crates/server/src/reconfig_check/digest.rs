@@ -81,10 +81,10 @@ mod tests {
         ]
     }
 
-    /// The digest in `docs/machines/membership.md` was computed with `sha256sum`.
+    /// The digest in `docs/machines/conditional-changes.md` was computed with `sha256sum`.
     #[test]
     fn the_documented_example() {
-        const DOCUMENT: &str = include_str!("../../../../../docs/machines/membership.md");
+        const DOCUMENT: &str = include_str!("../../../../../docs/machines/conditional-changes.md");
         let (_, rest) =
             DOCUMENT.split_once("the digest of these two members is `").expect("the sentence");
         let (digest, rest) = rest.split_once("`:\n\n```\n").expect("the digest");

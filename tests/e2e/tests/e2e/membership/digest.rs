@@ -223,9 +223,9 @@ fn set_expected_membership<T>(request: &mut Request<T>, digest: &str) {
     request.metadata_mut().insert(METADATA, value);
 }
 
-/// Runs the command in `docs/machines/membership.md`.
+/// Runs the command in `docs/machines/conditional-changes.md`.
 fn digest_by_documented_command(member: &Member) -> String {
-    let blocks = pages::blocks_of("machines/membership.md", "sh");
+    let blocks = pages::blocks_of("machines/conditional-changes.md", "sh");
     let command = blocks.first().expect("the document has a code block");
     let tools = tool("etcdctl").expect("etcdctl was found before the cluster was created");
     let folder = tools.parent().expect("the path has a parent").to_owned();

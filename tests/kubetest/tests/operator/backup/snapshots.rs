@@ -304,7 +304,7 @@ fn a_web_identity_with_the_documented_permissions_replaces_the_credentials() {
     let Some(mut tool) = Tool::start(TEST, Kind::Quorate) else {
         return;
     };
-    let page = fs::read_to_string(workspace().join("docs/kubernetes/backup.md")).unwrap();
+    let page = fs::read_to_string(workspace().join("docs/kubernetes/backup-stores.md")).unwrap();
     let row = page.lines().find(|line| line.starts_with("| permissions")).unwrap();
     let files = tool.s3.authority.issue(&Request::default());
     let mut moto = spawn(
