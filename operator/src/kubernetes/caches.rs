@@ -97,7 +97,10 @@ impl Caches {
             services: follow(
                 watch(client, namespace, ours),
                 // Only the Service's resource version is used.
-                |service: &mut Service| (service.spec, service.status) = (None, None),
+                |service: &mut Service| {
+                    service.spec = None;
+                    service.status = None;
+                },
                 of_label::<Service>,
                 &mut triggers,
             )

@@ -4,20 +4,16 @@
 //! own rules for the anchors of headings.
 
 use crate::tidy::files::Texts;
-use crate::tidy::links::{resolve, split};
-use crate::tidy::markdown::attributes;
+use crate::tidy::links::{link_problem, resolve, split};
+use crate::tidy::markdown::html_targets;
 
 /// Returns the dead links and anchors, and everything that a page would load from the network.
 pub(super) fn check(site: &Texts) -> Vec<String> {
     let mut problems = Vec::new();
     for (page, html) in site.iter().filter(|(file, _)| file.ends_with(".html")) {
         for tag in tags(html) {
-            for target in attributes(tag, " href=\"").chain(attributes(tag, " src=\"")) {
-                let problem = if target.contains("://") || target.starts_with("mailto:") {
-                    (!tag.starts_with("a ")).then_some("the page loads this from the network")
-                } else {
-                    link_problem(site, page, target)
-                };
+            for target in html_targets(tag) {
+                let problem = problem(site, page, tag, target);
                 problems.extend(problem.map(|problem| format!("{page}: {target}: {problem}")));
             }
         }
@@ -25,16 +21,18 @@ pub(super) fn check(site: &Texts) -> Vec<String> {
     problems
 }
 
-fn link_problem(site: &Texts, page: &str, target: &str) -> Option<&'static str> {
+/// The site is opened without a server, which could resolve an absolute path or list a folder.
+fn problem(site: &Texts, page: &str, tag: &str, target: &str) -> Option<&'static str> {
+    if target.contains("://") || target.starts_with("mailto:") {
+        return (!tag.starts_with("a ")).then_some("the page loads this from the network");
+    }
     if target.starts_with('/') {
         return Some("an absolute path needs a server; write a relative one");
     }
-    let (path, anchor) = split(target);
-    let Some(html) = resolve(page, path).and_then(|file| site.get(&file)) else {
+    if resolve(page, split(target).0).is_none_or(|file| !site.contains_key(&file)) {
         return Some("the site has no such file; link to a file, and list a page in the index");
-    };
-    let id = format!(" id=\"{}\"", anchor?);
-    (!html.contains(&id)).then_some("the page has no such heading")
+    }
+    link_problem(site, page, target)
 }
 
 /// The text between each `<` and the next `>`. Elsewhere mdBook escapes these characters.

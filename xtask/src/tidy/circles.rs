@@ -5,19 +5,19 @@
 
 use std::collections::BTreeSet;
 
-use super::files::Texts;
 use super::imports::{self, ItemPath, Uses};
+use super::syntax::Trees;
 
 /// Two modules that use each other can be read as one. A larger circle has no place to start.
 const CIRCLE_MODULES_MAX: usize = 2;
 
 /// Returns the circles in the crates with these root files, each with the uses that form it.
-pub(super) fn check(files: &Texts, roots: &[String]) -> Vec<String> {
-    roots.iter().flat_map(|root| of_crate(files, root)).collect()
+pub(super) fn check(trees: &Trees, roots: &[String]) -> Vec<String> {
+    roots.iter().flat_map(|root| of_crate(trees, root)).collect()
 }
 
-fn of_crate(files: &Texts, root: &str) -> Vec<String> {
-    let uses = imports::of_crate(files, root);
+fn of_crate(trees: &Trees, root: &str) -> Vec<String> {
+    let uses = imports::of_crate(trees, root);
     if uses.is_empty() {
         return vec![format!("{root} is the root of a crate, but git does not list it")];
     }
@@ -42,8 +42,8 @@ fn of_crate(files: &Texts, root: &str) -> Vec<String> {
 
 /// The uses between modules whose paths are cut at `depth`, without those of ancestors and
 /// descendants.
-fn graph<'a>(uses: &Uses<'a>, depth: usize) -> Uses<'a> {
-    let cut = |module: &ItemPath<'a>| module[..module.len().min(depth)].to_vec();
+fn graph(uses: &Uses, depth: usize) -> Uses {
+    let cut = |module: &ItemPath| module[..module.len().min(depth)].to_vec();
     let mut graph = Uses::new();
     for (module, used) in uses {
         let from = cut(module);
@@ -54,7 +54,7 @@ fn graph<'a>(uses: &Uses<'a>, depth: usize) -> Uses<'a> {
     graph
 }
 
-fn reachable<'a>(graph: &Uses<'a>, start: &ItemPath<'a>) -> BTreeSet<ItemPath<'a>> {
+fn reachable(graph: &Uses, start: &ItemPath) -> BTreeSet<ItemPath> {
     let mut reached = BTreeSet::new();
     let mut next = vec![start];
     while let Some(module) = next.pop() {
@@ -65,8 +65,8 @@ fn reachable<'a>(graph: &Uses<'a>, start: &ItemPath<'a>) -> BTreeSet<ItemPath<'a
     reached
 }
 
-fn uses_within<'a>(graph: &Uses<'a>, circle: &BTreeSet<ItemPath<'a>>) -> String {
-    let line = |module: &ItemPath<'a>| {
+fn uses_within(graph: &Uses, circle: &BTreeSet<ItemPath>) -> String {
+    let line = |module: &ItemPath| {
         let used = graph[module].intersection(circle).map(|used| used.join("::"));
         format!("\n    {} uses {}", module.join("::"), used.collect::<Vec<_>>().join(", "))
     };
@@ -76,6 +76,8 @@ fn uses_within<'a>(graph: &Uses<'a>, circle: &BTreeSet<ItemPath<'a>>) -> String 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tidy::files::Texts;
+    use crate::tidy::syntax;
 
     /// The problems of a crate with the modules `a`, `a::x`, `a::y`, `b` and `c`, in which the first
     /// module of each pair uses the second.
@@ -90,7 +92,7 @@ mod tests {
             let file = format!("src/{}.rs", from.replace("::", "/"));
             files.get_mut(&file).unwrap().push_str(&format!("fn f() {{ crate::{to}::g() }}"));
         }
-        of_crate(&files, "src/lib.rs")
+        of_crate(&syntax::parse(&files).unwrap(), "src/lib.rs")
     }
 
     #[test]
@@ -120,7 +122,7 @@ mod tests {
     #[test]
     fn a_crate_that_has_moved_is_reported() {
         let roots = ["a/src/lib.rs".to_owned(), "b/src/main.rs".to_owned()];
-        assert_eq!(check(&Texts::new(), &roots).len(), roots.len());
+        assert_eq!(check(&Trees::new(), &roots).len(), roots.len());
     }
 
     #[test]
@@ -132,7 +134,7 @@ mod tests {
             ("src/b.rs", "use crate::c;"),
             ("src/c.rs", "use crate::a;"),
         ];
-        let files = files.map(|(file, text)| (file.to_owned(), text.to_owned())).into();
+        let files = syntax::of(&files);
         let found = check(&files, &["src/lib.rs".to_owned(), "src/main.rs".to_owned()]);
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].starts_with("src/main.rs: 3 files"), "{found:?}");

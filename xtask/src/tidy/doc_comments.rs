@@ -1,105 +1,154 @@
-//! Finds modules, public traits and public functions without a doc comment.
+//! Finds modules, public traits and public functions without a doc comment, and examples in doc
+//! comments that no suite would run.
 //!
 //! The compiler's lint `missing_docs` would also require a comment on each field and variant, where
-//! it often only repeats the name. This check reads the source line by line, as rustfmt formats it.
+//! it often only repeats the name.
 
-use super::files::sources;
-use crate::Result;
+use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag};
+use syn::visit::{self, Visit};
+use syn::{Attribute, Expr, FnArg, Ident, Item, Lit, Signature, Type, Visibility};
 
-/// Modules, public traits and public functions of libraries have a doc comment; tests and the
-/// operator's program need none.
-pub(super) fn check() -> Result<Vec<String>> {
+use super::syntax::{self, Trees};
+
+/// Tests and the operator's program need no comments.
+const EXEMPT: [&str; 4] = ["tests/", "/tests.rs", "_tests.rs", "operator/src/"];
+
+pub(super) fn check(trees: &Trees) -> Vec<String> {
     let mut problems = Vec::new();
-    for (file, text) in sources("*/src/*.rs")? {
-        if ["tests/", "/tests.rs", "_tests.rs", "operator/src/"]
-            .iter()
-            .any(|part| file.contains(part))
-        {
-            continue;
-        }
-        for (line, item) in missing(&text) {
-            problems.push(format!(
-                "{file}:{line}: {item} has no doc comment; add a sentence that helps a reader"
-            ));
+    for (file, tree) in trees {
+        problems.extend(runnable_examples(tree).into_iter().map(|line| format!(
+            "{file}:{line}: no test suite runs the code in this doc comment; mark it as text or move it to a unit test"
+        )));
+        if file.contains("/src/") && !EXEMPT.iter().any(|part| file.contains(part)) {
+            problems.extend(missing(tree).into_iter().map(|(line, item)| {
+                format!(
+                    "{file}:{line}: {item} has no doc comment; add a sentence that helps a reader"
+                )
+            }));
         }
     }
-    Ok(problems)
+    problems
 }
 
 /// Returns the line number and the name of each item that needs a doc comment and has none. Ignores
 /// items under `#[cfg(test)]` and the methods of types that are private to the crate.
-fn missing(text: &str) -> Vec<(usize, String)> {
-    let mut missing = Vec::new();
-    if !text.lines().any(|line| line.starts_with("//!")) {
-        missing.push((1, "module".to_owned()));
+fn missing(tree: &syn::File) -> Vec<(usize, String)> {
+    let private_types = tree.items.iter().filter_map(|item| match item {
+        Item::Struct(item) if !is_public(&item.vis) => Some(&item.ident),
+        Item::Enum(item) if !is_public(&item.vis) => Some(&item.ident),
+        _ => None,
+    });
+    let mut found = Missing { private_types: private_types.collect(), items: Vec::new() };
+    if !is_documented(&tree.attrs) {
+        found.items.push((1, "module".to_owned()));
     }
-    let private_types = private_types(text);
-    let mut in_attribute = false;
-    let mut is_test = false;
-    let mut is_documented = false;
-    // The beginning of the line that closes an ignored block.
-    let mut ignore_until: Option<String> = None;
-    for (index, line) in text.lines().enumerate() {
-        let code = line.trim_start();
-        if let Some(end) = &ignore_until {
-            if line.starts_with(end) {
-                ignore_until = None;
-            }
-        } else if in_attribute || code.starts_with("#[") {
-            in_attribute = !code.ends_with(']');
-            is_test |= code == "#[cfg(test)]";
-        } else if code.starts_with("//") {
-            is_documented |= code.starts_with("///");
-        } else {
-            if is_test || is_impl_of(&private_types, code) {
-                let indentation = &line[..line.len() - code.len()];
-                ignore_until = code.ends_with('{').then(|| format!("{indentation}}}"));
-            } else if !is_documented {
-                missing.extend(public_item(code).map(|name| (index + 1, name)));
-            }
-            is_test = false;
-            is_documented = false;
+    found.visit_file(tree);
+    found.items
+}
+
+struct Missing<'a> {
+    private_types: Vec<&'a Ident>,
+    items: Vec<(usize, String)>,
+}
+
+impl Missing<'_> {
+    /// A constructor and a getter need no comment: it would only repeat the name.
+    fn function(
+        &mut self,
+        attributes: &[Attribute],
+        visibility: &Visibility,
+        function: &Signature,
+    ) {
+        let is_getter = function.inputs.len() == 1
+            && matches!(&function.inputs[0], FnArg::Receiver(receiver) if receiver.mutability.is_none());
+        if function.ident != "new" && !is_getter && !syntax::is_test(attributes) {
+            self.require(attributes, visibility, "fn", &function.ident);
         }
     }
-    missing
-}
 
-/// The types that a file declares without `pub`.
-fn private_types(text: &str) -> Vec<&str> {
-    let name = |line| {
-        let declaration = ["pub(crate) ", "pub(super) "]
-            .iter()
-            .find_map(|visibility| str::strip_prefix(line, visibility))
-            .unwrap_or(line);
-        let name = ["struct ", "enum "].iter().find_map(|kind| declaration.strip_prefix(kind))?;
-        identifiers(name).next()
-    };
-    text.lines().filter_map(name).collect()
-}
-
-fn is_impl_of(types: &[&str], code: &str) -> bool {
-    code.starts_with("impl") && identifiers(code).any(|name| types.contains(&name))
-}
-
-/// `fn name` or `trait Name` if the line declares such a public item. A constructor and a getter
-/// need no comment: it would only repeat the name.
-fn public_item(code: &str) -> Option<String> {
-    if ["fn new(", "(&self)", "(self)"].iter().any(|part| code.contains(part)) {
-        return None;
+    fn require(
+        &mut self,
+        attributes: &[Attribute],
+        visibility: &Visibility,
+        kind: &str,
+        name: &Ident,
+    ) {
+        if is_public(visibility) && !is_documented(attributes) {
+            self.items.push((syntax::line(name), format!("{kind} {name}")));
+        }
     }
-    let mut words = identifiers(code.strip_prefix("pub ")?);
-    let kind = words.find(|word| !["async", "const", "unsafe"].contains(word))?;
-    let name = words.next()?;
-    ["fn", "trait"].contains(&kind).then(|| format!("{kind} {name}"))
+
+    fn is_private(&self, implemented: &Type) -> bool {
+        let Type::Path(implemented) = implemented else { return false };
+        implemented.path.segments.iter().any(|segment| self.private_types.contains(&&segment.ident))
+    }
 }
 
-fn identifiers(code: &str) -> impl Iterator<Item = &str> {
-    code.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty())
+impl Visit<'_> for Missing<'_> {
+    fn visit_item(&mut self, item: &Item) {
+        match item {
+            _ if syntax::is_test_item(item) => {}
+            Item::Fn(item) => self.function(&item.attrs, &item.vis, &item.sig),
+            Item::Trait(item) => self.require(&item.attrs, &item.vis, "trait", &item.ident),
+            Item::Impl(block) if self.is_private(&block.self_ty) => {}
+            _ => visit::visit_item(self, item),
+        }
+    }
+
+    fn visit_impl_item_fn(&mut self, method: &syn::ImplItemFn) {
+        self.function(&method.attrs, &method.vis, &method.sig);
+    }
+}
+
+fn is_public(visibility: &Visibility) -> bool {
+    matches!(visibility, Visibility::Public(_))
+}
+
+fn is_documented(attributes: &[Attribute]) -> bool {
+    attributes.iter().any(|attribute| attribute.path().is_ident("doc"))
+}
+
+/// The lines at which a code block starts that rustdoc would treat as a test, which `make test`
+/// does not run.
+fn runnable_examples(tree: &syn::File) -> Vec<usize> {
+    /// The text of all doc comments, each in its line of the file.
+    struct Comments(Vec<String>);
+    impl Visit<'_> for Comments {
+        fn visit_meta_name_value(&mut self, attribute: &syn::MetaNameValue) {
+            if let Expr::Lit(syn::ExprLit { lit: Lit::Str(text), .. }) = &attribute.value
+                && attribute.path.is_ident("doc")
+            {
+                let line = syntax::line(text);
+                self.0.resize(self.0.len().max(line), String::new());
+                self.0[line - 1] = text.value();
+            }
+        }
+    }
+    let mut comments = Comments(Vec::new());
+    comments.visit_file(tree);
+    let text = comments.0.join("\n");
+    let is_rust = |language: &str| {
+        language.is_empty() || language.starts_with("rust") || language.starts_with("should_panic")
+    };
+    let blocks = Parser::new(&text).into_offset_iter().filter(|(event, _)| {
+        matches!(event, Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language))) if is_rust(language))
+    });
+    blocks.map(|(_, place)| text[..place.start].matches('\n').count() + 1).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::missing;
+    use super::runnable_examples;
+
+    fn missing(text: &str) -> Vec<(usize, String)> {
+        super::missing(&syn::parse_file(text).unwrap())
+    }
+
+    #[test]
+    fn only_code_blocks_that_rustdoc_compiles_are_reported() {
+        let text = "//! ```text\n//! a → b\n//! ```\n/// ```\n/// run();\n/// ```\nfn run() {}\n";
+        assert_eq!(runnable_examples(&syn::parse_file(text).unwrap()), [4]);
+    }
 
     /// The names of the items that are reported, with their lines.
     fn names(text: &str) -> Vec<(usize, String)> {

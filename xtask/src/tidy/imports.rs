@@ -1,56 +1,61 @@
 //! Finds the modules of a crate that each of its files uses, outside of tests and comments.
 //!
-//! It reads tokens, not a syntax tree. A name that a module has imported or re-exports counts for
-//! the file that defines it; a name from a glob import counts only for the module of the glob.
+//! A name that a module has imported or re-exports counts for the file that defines it; a name from
+//! a glob import counts only for the module of the glob.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::files::Texts;
-use super::tokens::{is_word, tokens};
+use syn::visit::{self, Visit};
+use syn::{Ident, UseTree};
+
+use super::syntax::{self, Trees};
 
 /// The path of a module or item from the root of the crate.
-pub(super) type ItemPath<'a> = Vec<&'a str>;
+pub(super) type ItemPath = Vec<String>;
 
 /// The modules that each module uses.
-pub(super) type Uses<'a> = BTreeMap<ItemPath<'a>, BTreeSet<ItemPath<'a>>>;
+pub(super) type Uses = BTreeMap<ItemPath, BTreeSet<ItemPath>>;
 
 /// Imports that are followed for one path. `use a::a;` would otherwise be followed without end.
 const IMPORTS_FOLLOWED_MAX: usize = 8;
 
 #[derive(Default)]
-struct File<'a> {
+struct File {
+    /// The module that is being visited: that of the file, or one inside it.
+    scope: ItemPath,
     /// The modules that `mod name;` declares.
-    children: Vec<ItemPath<'a>>,
+    children: Vec<ItemPath>,
     /// All paths. One into another crate looks like a path to an item of this file.
-    paths: Vec<ItemPath<'a>>,
+    paths: Vec<ItemPath>,
     /// The paths of `use` items, by the names that they introduce.
-    imports: BTreeMap<&'a str, ItemPath<'a>>,
+    imports: BTreeMap<String, ItemPath>,
 }
 
 /// Reads the file `root`, such as a `lib.rs` or `main.rs`, and the files that its `mod` lines reach.
-pub(super) fn of_crate<'a>(texts: &'a Texts, root: &str) -> Uses<'a> {
+pub(super) fn of_crate(trees: &Trees, root: &str) -> Uses {
     let folder = root.rsplit_once('/').map_or(".", |(folder, _)| folder);
     let mut files = BTreeMap::new();
     let mut unread: Vec<ItemPath> = vec![Vec::new()];
     while let Some(module) = unread.pop() {
-        let read = |end| texts.get(&format!("{folder}/{}{end}", module.join("/")));
-        let text = if module.is_empty() {
-            texts.get(root)
+        let read = |end| trees.get(&format!("{folder}/{}{end}", module.join("/")));
+        let tree = if module.is_empty() {
+            trees.get(root)
         } else {
             read(".rs").or_else(|| read("/mod.rs"))
         };
-        if let Some(text) = text {
-            let file = parse(&module, &without_tests(&tokens(text)));
+        if let Some(tree) = tree {
+            let mut file = File { scope: module.clone(), ..File::default() };
+            file.visit_file(tree);
             unread.extend(file.children.iter().cloned());
             files.insert(module, file);
         }
     }
-    let used = |file: &File<'a>| file.paths.iter().map(|path| definer(&files, path)).collect();
+    let used = |file: &File| file.paths.iter().map(|path| definer(&files, path)).collect();
     files.iter().map(|(module, file)| (module.clone(), used(file))).collect()
 }
 
 /// The module whose file defines the item.
-fn definer<'a>(files: &BTreeMap<ItemPath<'a>, File<'a>>, path: &[&'a str]) -> ItemPath<'a> {
+fn definer(files: &BTreeMap<ItemPath, File>, path: &[String]) -> ItemPath {
     let mut path = path.to_vec();
     let mut module = Vec::new();
     for _ in 0..IMPORTS_FOLLOWED_MAX {
@@ -65,133 +70,84 @@ fn definer<'a>(files: &BTreeMap<ItemPath<'a>, File<'a>>, path: &[&'a str]) -> It
     module
 }
 
-fn parse<'a>(module: &[&'a str], tokens: &[&'a str]) -> File<'a> {
-    let mut file = File::default();
-    // For each open brace, the name of the inline module that it starts, if any.
-    let mut braces: Vec<Option<&str>> = Vec::new();
-    let mut rest = tokens;
-    loop {
-        let scope = || [module, &braces.iter().flatten().copied().collect::<Vec<_>>()].concat();
-        rest = match rest {
-            [] => return file,
-            ["pub", "(", "in", after @ ..] => use_tree(after, Vec::new(), &mut Vec::new()),
-            ["mod", name, ";", after @ ..] => {
-                file.children.push([scope(), vec![name]].concat());
-                after
+impl File {
+    fn import(&mut self, tree: &UseTree, path: ItemPath) {
+        let (path, name) = match tree {
+            UseTree::Path(start) => return self.import(&start.tree, follow(path, &start.ident)),
+            UseTree::Group(group) => {
+                return group.items.iter().for_each(|tree| self.import(tree, path.clone()));
             }
-            ["mod", name, "{", after @ ..] => {
-                braces.push(Some(name));
-                after
-            }
-            ["{", after @ ..] => {
-                braces.push(None);
-                after
-            }
-            ["}", after @ ..] => {
-                braces.pop();
-                after
-            }
-            ["use", tree @ ..] => {
-                let mut leaves = Vec::new();
-                let after = use_tree(tree, scope(), &mut leaves);
-                file.paths.extend(leaves.iter().map(|(_, path)| path.clone()));
-                file.imports.extend(leaves);
-                after
-            }
-            [first, "::", ..] if is_word(first) => {
-                let mut path = scope();
-                let after = segments(rest, &mut path);
-                file.paths.push(path);
-                after
-            }
-            [_, after @ ..] => after,
-        };
-    }
-}
-
-/// Reads `a::{b, c::{self, d as e}}` into names with their paths. Returns the tokens after it.
-fn use_tree<'a, 't>(
-    tokens: &'t [&'a str],
-    mut path: ItemPath<'a>,
-    leaves: &mut Vec<(&'a str, ItemPath<'a>)>,
-) -> &'t [&'a str] {
-    match segments(tokens, &mut path) {
-        ["{", group @ ..] => {
-            let mut rest = group;
-            loop {
-                rest = match rest {
-                    [] => return rest,
-                    ["}", after @ ..] => return after,
-                    [first, ..] if is_word(first) || *first == "*" => {
-                        use_tree(rest, path.clone(), leaves)
-                    }
-                    [_, after @ ..] => after,
-                };
-            }
-        }
-        ["as", name, after @ ..] | [name @ "*", after @ ..] => {
-            leaves.push((name, path));
-            after
-        }
-        after => {
-            leaves.push((path.last().copied().unwrap_or_default(), path));
-            after
-        }
-    }
-}
-
-/// Applies the segments of `a::b::c` to `path`. Returns the tokens after them.
-fn segments<'a, 't>(mut tokens: &'t [&'a str], path: &mut ItemPath<'a>) -> &'t [&'a str] {
-    while let [segment, after @ ..] = tokens
-        && is_word(segment)
-    {
-        match *segment {
-            "crate" => path.clear(),
-            "super" => _ = path.pop(),
-            "self" => {}
-            name => path.push(name),
-        }
-        match after {
-            ["::", more @ ..] => tokens = more,
-            _ => return after,
-        }
-    }
-    tokens
-}
-
-/// Removes the items, fields and statements that have `#[cfg(test)]`.
-fn without_tests<'a>(mut tokens: &[&'a str]) -> Vec<&'a str> {
-    let mut kept = Vec::new();
-    loop {
-        tokens = match tokens {
-            [] => return kept,
-            ["#", "[", "cfg", "(", "test", ")", "]", item @ ..] => &item[item_length(item)..],
-            [token, after @ ..] => {
-                kept.push(*token);
-                after
+            UseTree::Glob(_) => (path, None),
+            UseTree::Rename(end) => (follow(path, &end.ident), Some(end.rename.to_string())),
+            UseTree::Name(end) => {
+                let path = follow(path, &end.ident);
+                (path.clone(), path.last().cloned())
             }
         };
+        self.imports.extend(name.map(|name| (name, path.clone())));
+        self.paths.push(path);
     }
 }
 
-fn item_length(tokens: &[&str]) -> usize {
-    // A comma ends a field, but not the generic parameters of an item.
-    let mut depth = 0;
-    let mut is_field = true;
-    for (at, token) in tokens.iter().enumerate() {
-        match (*token, depth) {
-            ("(" | "[" | "{", _) => depth += 1,
-            (")" | "]" | "}", 0) => return at,
-            (";", 0) | ("}", 1) => return at + 1,
-            (",", 0) if is_field => return at + 1,
-            (")" | "]" | "}", _) => depth -= 1,
-            ("fn" | "impl" | "struct" | "enum" | "trait" | "type" | "const" | "static", 0) => {
-                is_field = false;
-            }
-            _ => {}
+impl Visit<'_> for File {
+    fn visit_item(&mut self, item: &syn::Item) {
+        if !syntax::is_test_item(item) {
+            visit::visit_item(self, item);
         }
     }
-    tokens.len()
+
+    fn visit_impl_item_fn(&mut self, method: &syn::ImplItemFn) {
+        if !syntax::is_test(&method.attrs) {
+            visit::visit_impl_item_fn(self, method);
+        }
+    }
+
+    fn visit_field(&mut self, field: &syn::Field) {
+        if !syntax::is_test(&field.attrs) {
+            visit::visit_field(self, field);
+        }
+    }
+
+    fn visit_item_mod(&mut self, module: &syn::ItemMod) {
+        self.scope.push(module.ident.to_string());
+        if module.content.is_none() {
+            self.children.push(self.scope.clone());
+        }
+        visit::visit_item_mod(self, module);
+        self.scope.pop();
+    }
+
+    fn visit_item_use(&mut self, item: &syn::ItemUse) {
+        self.import(&item.tree, self.scope.clone());
+    }
+
+    fn visit_path(&mut self, path: &syn::Path) {
+        // A single name is a variable, or was imported.
+        if path.segments.len() > 1 {
+            let names = path.segments.iter().map(|segment| &segment.ident);
+            self.paths.push(names.fold(self.scope.clone(), follow));
+        }
+        visit::visit_path(self, path);
+    }
+
+    /// `pub(in crate::a)` uses nothing.
+    fn visit_visibility(&mut self, _: &syn::Visibility) {}
+
+    fn visit_macro(&mut self, call: &syn::Macro) {
+        self.visit_path(&call.path);
+        syntax::statements(call.tokens.clone()).iter().for_each(|inner| self.visit_stmt(inner));
+    }
+}
+
+/// The path after one more segment.
+fn follow(mut path: ItemPath, segment: &Ident) -> ItemPath {
+    match segment.to_string().as_str() {
+        "crate" => path.clear(),
+        "super" => _ = path.pop(),
+        "self" => {}
+        name => path.push(name.to_owned()),
+    }
+    path
 }
 
 #[cfg(test)]
@@ -200,18 +156,18 @@ mod tests {
 
     /// The other modules that `a::x` uses if it has this code.
     fn used_by(code: &str) -> Vec<String> {
-        let files = [
-            ("lib.rs", "mod a; mod b; mod c; pub use c::Exported;"),
-            ("a.rs", "mod x; mod y;"),
-            ("a/x.rs", code),
-            ("a/y.rs", ""),
-            ("b/mod.rs", "pub mod z;"),
-            ("b/z.rs", ""),
-            ("c.rs", ""),
-        ];
-        let texts = files.map(|(file, text)| (format!("src/{file}"), text.to_owned())).into();
-        let uses = of_crate(&texts, "src/lib.rs");
-        let names = uses[&vec!["a", "x"]].iter().map(|module| module.join("::"));
+        let trees = syntax::of(&[
+            ("src/lib.rs", "mod a; mod b; mod c; pub use c::Exported;"),
+            ("src/a.rs", "mod x; mod y;"),
+            ("src/a/x.rs", code),
+            ("src/a/y.rs", ""),
+            ("src/b/mod.rs", "pub mod z;"),
+            ("src/b/z.rs", ""),
+            ("src/c.rs", ""),
+        ]);
+        let uses = of_crate(&trees, "src/lib.rs");
+        let used = &uses[&["a", "x"].map(str::to_owned)[..]];
+        let names = used.iter().map(|module| module.join("::"));
         names.filter(|name| name != "a::x").collect()
     }
 
@@ -220,6 +176,7 @@ mod tests {
         assert_eq!(used_by("use crate::{b::{self, z::{A, B as C}}, c::*};"), ["b", "b::z", "c"]);
         assert_eq!(used_by("fn f<'a>(_: &'a super::y::A) { super::super::c::f() }"), ["a::y", "c"]);
         assert_eq!(used_by("use crate::b as d; fn f() { d::z::f::<u8>() }"), ["b", "b::z"]);
+        assert_eq!(used_by(r#"fn f() { info!(a = %crate::c::f(), "b") }"#), ["c"]);
         assert_eq!(used_by("use crate::Exported;"), ["c"]);
         assert_eq!(used_by("mod inner { use super::y; } use super::A;"), ["a"]);
         assert_eq!(used_by("use b::b; use std::c; pub(in crate::a) fn f() {}"), [""; 0]);

@@ -34,13 +34,15 @@ pub(super) fn check(files: &Texts) -> Vec<String> {
             }
         } else if may_mention_pages(file) {
             for (line, text) in (1..).zip(text.lines()) {
-                let relative =
-                    |target: &&str| target.starts_with("./") || target.starts_with("../");
-                let links: Vec<&str> = markdown::inline_targets(text).filter(relative).collect();
-                for target in &links {
+                // Only few lines have a link, and the parser is slow for the others.
+                let mut links =
+                    if text.contains("](.") { markdown::links(text.trim()) } else { Vec::new() };
+                links.retain(|(_, target)| target.starts_with("./") || target.starts_with("../"));
+                for (_, target) in &links {
                     report(line, target, link_problem(files, file, target));
                 }
-                for target in mentions(text).filter(|target| !links.contains(target)) {
+                let is_link = |target: &str| links.iter().any(|(_, link)| link == target);
+                for target in mentions(text).filter(|target| !is_link(target)) {
                     report(line, target, mention_problem(files, file, target));
                 }
             }
@@ -71,7 +73,8 @@ fn mentions(line: &str) -> impl Iterator<Item = &str> {
         .filter(|word| split(word).0.strip_suffix(".md").is_some_and(|stem| !stem.is_empty()))
 }
 
-fn link_problem(files: &Texts, from: &str, target: &str) -> Option<&'static str> {
+/// Why a link in the file `from` is broken. The files are those of the repository or of the site.
+pub(crate) fn link_problem(files: &Texts, from: &str, target: &str) -> Option<&'static str> {
     if let Some((_, path)) = target.split_once(OWN_URL) {
         return link_problem(files, "", path);
     }
@@ -90,6 +93,9 @@ fn link_problem(files: &Texts, from: &str, target: &str) -> Option<&'static str>
         (Some(page), Some(anchor)) if path.ends_with(".md") => {
             (!markdown::anchors(page).contains(anchor)).then_some("the page has no such heading")
         }
+        (Some(page), Some(anchor)) if path.ends_with(".html") => (!markdown::html_anchors(page)
+            .contains(anchor))
+        .then_some("the page has no such heading"),
         (Some(_), _) => None,
         (None, _) => (!is_folder()).then_some("the file does not exist"),
     }

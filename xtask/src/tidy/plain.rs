@@ -6,177 +6,124 @@
 //! | `(a, b) = (x, y);` | one assignment for each value |
 //! | a closure argument `it` or `one` | the name of what it is |
 //! | `(self.answers).ping()` | `self.answers.ping()` |
-//!
-//! It reads tokens, not a syntax tree, so it also finds these in the arguments of macros, which
-//! rustfmt leaves alone.
 
-use super::files;
-use super::tokens::{is_word, tokens};
-use crate::Result;
+use syn::spanned::Spanned;
+use syn::visit::{self, Visit};
+use syn::{Expr, Lit, Pat};
+
+use super::syntax::{self, Trees};
 
 /// Names that fit any value.
 const VAGUE_NAMES: [&str; 2] = ["it", "one"];
 
-/// Keywords that an expression can follow. After any other word, `(` starts a call and `|` is an
-/// operator.
-const KEYWORDS: [&str; 10] =
-    ["as", "async", "break", "if", "in", "match", "move", "mut", "return", "while"];
-
-/// Checks all Rust files that are not generated.
-pub(super) fn check() -> Result<Vec<String>> {
-    let sources = files::sources("*.rs")?;
-    Ok(sources.iter().flat_map(|(file, code)| problems(file, code)).collect())
-}
-
-fn problems(file: &str, code: &str) -> Vec<String> {
-    let tokens = tokens(code);
+pub(super) fn check(trees: &Trees) -> Vec<String> {
     let mut problems = Vec::new();
-    for (at, token) in tokens.iter().enumerate() {
-        let (before, rest) = tokens.split_at(at);
-        let advice = match *token {
-            "let" => tuple_let(rest),
-            "(" => tuple_assignment(before, rest).or_else(|| wrapped_receiver(before, rest)),
-            "|" => vague_argument(before, rest),
-            _ => None,
-        };
-        if let Some(advice) = advice {
-            let offset = token.as_ptr().addr() - code.as_ptr().addr();
-            let line = code[..offset].matches('\n').count() + 1;
-            problems.push(format!("{file}:{line}: {advice}"));
-        }
+    for (file, tree) in trees {
+        Rules { file, problems: &mut problems, in_arguments: false }.visit_file(tree);
     }
     problems
 }
 
-// Each rule gets the tokens from a position on, and some get those before it.
-
-/// `let (a, b) = (x, y);`, also with a type. `if let` and `let … else` test a pattern, and have no
-/// semicolon after the tuple.
-fn tuple_let(rest: &[&str]) -> Option<String> {
-    let mut value = after_tuple(&rest[1..])?;
-    if let [":", types @ ..] = value {
-        value = after_tuple(types)?;
-    }
-    let end = after_tuple(value.strip_prefix(&["="])?)?;
-    end.starts_with(&[";"])
-        .then(|| "a tuple binds several values; write one `let` for each value".to_owned())
+struct Rules<'a> {
+    file: &'a str,
+    problems: &'a mut Vec<String>,
+    /// Whether the patterns are the arguments of a closure.
+    in_arguments: bool,
 }
 
-/// `(a, b) = (x, y)` as a statement or as an arm of a `match`.
-fn tuple_assignment(before: &[&str], rest: &[&str]) -> Option<String> {
-    if !matches!(before, [.., ";" | "{" | "}"] | [.., "=", ">"]) {
-        return None;
-    }
-    let value = after_tuple(rest)?.strip_prefix(&["="])?;
-    matches!(after_tuple(value)?, [";" | "," | "}", ..]).then(|| {
-        "a tuple assigns several values; write one assignment for each value, or use `mem::swap`"
-            .to_owned()
-    })
-}
-
-/// `|it|`, and such a name anywhere in the patterns of a closure's arguments.
-fn vague_argument(before: &[&str], rest: &[&str]) -> Option<String> {
-    let starts_closure = match before {
-        [.., "(" | "[" | "{" | "," | ";" | ":" | "=" | "&"] | [.., "=", ">"] => true,
-        [.., word] => KEYWORDS.contains(word),
-        [] => false,
-    };
-    if !starts_closure {
-        return None;
-    }
-    let mut arguments = rest[1..].iter().take_while(|token| !matches!(**token, "|" | "="));
-    let name = arguments.find(|token| VAGUE_NAMES.contains(token))?;
-    Some(format!(
-        "a closure's argument is named `{name}`; name it after what it is, as in `|member|`"
-    ))
-}
-
-/// `(a.b()).c`: parentheses around an expression that binds as tightly without them.
-fn wrapped_receiver(before: &[&str], rest: &[&str]) -> Option<String> {
-    let (inner, after) = split_group(rest)?;
-    let is_receiver = matches!(after, [".", member, ..] if is_word(member));
-    (is_receiver && !is_callee(before) && is_chain(inner)).then(|| {
-        "the parentheses around a receiver are needless; write `a.b.c()`, not `(a.b).c()`"
-            .to_owned()
-    })
-}
-
-/// Whether a `(` after these tokens starts the arguments of a call or of a macro.
-fn is_callee(before: &[&str]) -> bool {
-    let is_name = |token: &str| is_word(token) && !KEYWORDS.contains(&token);
-    match before {
-        [.., "=", ">"] | [] => false,
-        // `>` ends generic arguments. It may also be a comparison, which is then not checked.
-        [.., ")" | "]" | "?" | "$" | ">"] => true,
-        [.., name, "!"] | [.., name] => is_name(name),
+impl Rules<'_> {
+    fn report(&mut self, node: &impl Spanned, advice: &str) {
+        self.problems.push(format!("{}:{}: {advice}", self.file, syntax::line(node)));
     }
 }
 
-/// Whether the tokens are only a path or a literal with its fields, calls, indexes and `?`.
-fn is_chain(mut tokens: &[&str]) -> bool {
-    // Numbers keep their parentheses, as in `(2.0).sqrt()`.
-    if tokens.first().is_none_or(|first| first.starts_with(|c: char| c.is_ascii_digit())) {
-        return false;
+impl Visit<'_> for Rules<'_> {
+    fn visit_local(&mut self, local: &syn::Local) {
+        let pattern = if let Pat::Type(typed) = &local.pat { &*typed.pat } else { &local.pat };
+        // `let … else` tests a pattern.
+        if let (Pat::Tuple(_), Some(init)) = (pattern, &local.init)
+            && init.diverge.is_none()
+            && is_tuple(&init.expr)
+        {
+            self.report(local, "a tuple binds several values; write one `let` for each value");
+        }
+        visit::visit_local(self, local);
     }
-    loop {
-        tokens = match tokens {
-            [] => return true,
-            [".", ".", ..] => return false,
-            ["::", "<", ..] => match after_generics(&tokens[1..]) {
-                Some(after) => after,
-                None => return false,
-            },
-            ["(" | "[", ..] => match split_group(tokens) {
-                Some((_, after)) => after,
-                None => return false,
-            },
-            [word, ..] if KEYWORDS.contains(word) => return false,
-            [name, "!", after @ ..] if is_word(name) => after,
-            ["." | "::" | "?", after @ ..] => after,
-            [token, after @ ..] if is_word(token) || token.starts_with('"') => after,
-            _ => return false,
-        };
+
+    fn visit_expr(&mut self, expression: &Expr) {
+        if let Expr::Assign(assignment) = expression
+            && is_tuple(&assignment.left)
+            && is_tuple(&assignment.right)
+        {
+            let advice = "a tuple assigns several values; write one assignment for each value, or use `mem::swap`";
+            self.report(expression, advice);
+        }
+        if let Some(Expr::Paren(wrapped)) = receiver(expression)
+            && is_chain(&wrapped.expr)
+        {
+            let advice =
+                "the parentheses around a receiver are needless; write `a.b.c()`, not `(a.b).c()`";
+            self.report(expression, advice);
+        }
+        visit::visit_expr(self, expression);
+    }
+
+    fn visit_expr_closure(&mut self, closure: &syn::ExprClosure) {
+        self.in_arguments = true;
+        closure.inputs.iter().for_each(|argument| self.visit_pat(argument));
+        self.in_arguments = false;
+        self.visit_expr(&closure.body);
+    }
+
+    fn visit_pat_ident(&mut self, pattern: &syn::PatIdent) {
+        let name = &pattern.ident;
+        if self.in_arguments && VAGUE_NAMES.iter().any(|vague| name == vague) {
+            let advice = format!(
+                "a closure's argument is named `{name}`; name it after what it is, as in `|member|`"
+            );
+            self.report(pattern, &advice);
+        }
+    }
+
+    fn visit_macro(&mut self, call: &syn::Macro) {
+        syntax::statements(call.tokens.clone()).iter().for_each(|inner| self.visit_stmt(inner));
     }
 }
 
-/// The tokens after `(a, b)`; `None` if the tokens do not start with a tuple of several elements.
-fn after_tuple<'t, 'a>(tokens: &'t [&'a str]) -> Option<&'t [&'a str]> {
-    if !tokens.starts_with(&["("]) {
-        return None;
-    }
-    let (mut inner, after) = split_group(tokens)?;
-    loop {
-        inner = match inner {
-            [] => return None,
-            [",", _, ..] => return Some(after),
-            ["(" | "[" | "{", ..] => split_group(inner)?.1,
-            [_, more @ ..] => more,
-        };
+fn is_tuple(expression: &Expr) -> bool {
+    matches!(expression, Expr::Tuple(tuple) if tuple.elems.len() > 1)
+}
+
+/// What stands before the dot.
+fn receiver(expression: &Expr) -> Option<&Expr> {
+    match expression {
+        Expr::Await(outer) => Some(&outer.base),
+        Expr::Field(outer) => Some(&outer.base),
+        Expr::MethodCall(outer) => Some(&outer.receiver),
+        _ => None,
     }
 }
 
-/// For tokens that start with a bracket: those inside of it, and those after its end.
-fn split_group<'t, 'a>(tokens: &'t [&'a str]) -> Option<(&'t [&'a str], &'t [&'a str])> {
-    let end = closing(tokens, &["(", "[", "{"], &[")", "]", "}"])?;
-    Some((&tokens[1..end], &tokens[end + 1..]))
-}
-
-fn after_generics<'t, 'a>(tokens: &'t [&'a str]) -> Option<&'t [&'a str]> {
-    Some(&tokens[closing(tokens, &["<"], &[">"])? + 1..])
-}
-
-/// The position of the bracket that closes the first token.
-fn closing(tokens: &[&str], starts: &[&str], ends: &[&str]) -> Option<usize> {
-    let mut depth = 0;
-    tokens.iter().position(|token| {
-        depth += i32::from(starts.contains(token)) - i32::from(ends.contains(token));
-        depth == 0
-    })
+/// Whether it is only a path or a text with its fields, calls, indexes and `?`, which binds as
+/// tightly without parentheses. Numbers keep them, as in `(2.0).sqrt()`.
+fn is_chain(expression: &Expr) -> bool {
+    match expression {
+        Expr::Path(_) | Expr::Macro(_) | Expr::Array(_) | Expr::Paren(_) => true,
+        Expr::Lit(literal) => matches!(literal.lit, Lit::Str(_)),
+        Expr::Call(call) => is_chain(&call.func),
+        Expr::Index(index) => is_chain(&index.expr),
+        Expr::Try(tried) => is_chain(&tried.expr),
+        _ => receiver(expression).is_some_and(is_chain),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn problems(file: &str, code: &str) -> Vec<String> {
+        check(&syntax::of(&[(file, code)]))
+    }
 
     #[track_caller]
     fn assert_found(advice: &str, statements: &[&str]) {
@@ -263,6 +210,18 @@ mod tests {
             "(a as u8).b; (2.0).sqrt(); (a, b).c(); (A { b }).c(); ().a(); (a.b)..c;",
             "f(a).b; f::<u8>(a).b; f!(a).b; (self.f)(a).b; f[0](a).b; f()?(a).b;",
         ]);
+    }
+
+    #[test]
+    fn the_arguments_of_macros_are_code() {
+        assert_found(
+            "`it`",
+            &[
+                r#"assert!(x.any(|it| 1), "{a}");"#,
+                r#"json!({"a": [x.map(|it| 1)]});"#,
+                "select! { a = f() => x.map(|it| 1), else => {} }",
+            ],
+        );
     }
 
     #[test]

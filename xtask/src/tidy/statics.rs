@@ -1,9 +1,12 @@
 //! Checks that `rpc` has no static that can change, so that several members can run in one process.
 //!
-//! The text of a declaration does not show whether its type contains an atomic or a lock. So every
+//! A declaration does not show whether its type contains an atomic or a lock. So every
 //! static, also one of a thread or a task, must be listed here with the reason why it is harmless.
 
-use super::files::Texts;
+use proc_macro2::{TokenStream, TokenTree};
+use syn::visit::{self, Visit};
+
+use super::syntax::{self, Trees};
 
 const FOLDER: &str = "node/crates/rpc/src/";
 
@@ -25,26 +28,22 @@ const ALLOWED: &[(&str, &str)] = &[
 ];
 
 /// Returns the statics that are not in [`ALLOWED`], and the entries of it that do not exist.
-pub(super) fn check(files: &Texts) -> Vec<String> {
-    problems(files, ALLOWED)
+pub(super) fn check(trees: &Trees) -> Vec<String> {
+    problems(trees, ALLOWED)
 }
 
-fn problems(files: &Texts, allowed: &[(&str, &str)]) -> Vec<String> {
+fn problems(trees: &Trees, allowed: &[(&str, &str)]) -> Vec<String> {
     let mut problems = Vec::new();
     let mut unused = allowed.to_vec();
-    for (path, text) in files {
-        let Some(file) = path.strip_prefix(FOLDER).filter(|file| file.ends_with(".rs")) else {
-            continue;
-        };
-        for (index, line) in text.lines().enumerate() {
-            let Some(name) = declared(line) else {
-                continue;
-            };
-            unused.retain(|entry| *entry != (file, name));
-            if !allowed.contains(&(file, name)) {
+    for (path, tree) in trees {
+        let Some(file) = path.strip_prefix(FOLDER) else { continue };
+        let mut statics = Statics(Vec::new());
+        statics.visit_file(tree);
+        for (line, name) in statics.0 {
+            unused.retain(|entry| *entry != (file, &name));
+            if !allowed.contains(&(file, &name)) {
                 problems.push(format!(
-                    "{path}:{}: all members of a process would share the static {name}; move it into a part of `Shared` or into `Context`, or list it in xtask/src/tidy/statics.rs if it never changes",
-                    index + 1
+                    "{path}:{line}: all members of a process would share the static {name}; move it into a part of `Shared` or into `Context`, or list it in xtask/src/tidy/statics.rs if it never changes"
                 ));
             }
         }
@@ -57,12 +56,31 @@ fn problems(files: &Texts, allowed: &[(&str, &str)]) -> Vec<String> {
     problems
 }
 
-/// The name of the static that a line declares.
-fn declared(line: &str) -> Option<&str> {
-    let code = line.split("//").next()?;
-    let words = code.split([' ', '{', '(']).filter(|word| !word.is_empty());
-    let mut rest = words.skip_while(|word| *word != "static").skip(1);
-    rest.find(|word| !matches!(*word, "mut" | "ref"))?.strip_suffix(':')
+/// The lines and names of statics.
+struct Statics(Vec<(usize, String)>);
+
+impl Visit<'_> for Statics {
+    fn visit_item_static(&mut self, item: &syn::ItemStatic) {
+        self.0.push((syntax::line(&item.ident), item.ident.to_string()));
+        visit::visit_item_static(self, item);
+    }
+
+    /// The declarations in `task_local!` and in the definition of a macro are not valid Rust, so
+    /// this looks for the keyword.
+    fn visit_token_stream(&mut self, tokens: &TokenStream) {
+        let mut before = String::new();
+        for token in tokens.clone() {
+            match &token {
+                TokenTree::Group(group) => self.visit_token_stream(&group.stream()),
+                TokenTree::Ident(name) if before == "static" => {
+                    self.0.push((syntax::line(name), name.to_string()));
+                }
+                _ => {}
+            }
+            // The lifetime `'static` is two tokens.
+            before = if before == "'" { String::new() } else { token.to_string() };
+        }
+    }
 }
 
 #[cfg(test)]
@@ -70,25 +88,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_declaration_is_found_but_no_lifetime_comment_or_text() {
-        for (line, expected) in [
-            ("static HELD: AtomicUsize = AtomicUsize::new(0);", Some("HELD")),
-            ("    pub(crate) static READS: Line = Line::new();", Some("READS")),
-            ("static mut NEXT: u64 = 0;", Some("NEXT")),
-            ("thread_local!(static DUE: Due = Due::default());", Some("DUE")),
-            ("fn f(name: &'static str, other: u8) {}", None),
-            ("/// Not a static COUNT: a field.", None),
-            (r#"let text = "a static address";"#, None),
-        ] {
-            assert_eq!(declared(line), expected, "{line}");
-        }
+    fn statics_of_functions_threads_and_tasks_are_found() {
+        let text = "fn f(name: &'static str) { static mut A: u8 = 0; }\n\
+            thread_local!(static B: u8 = 0);\ntask_local! { static C: &'static str; }\n// static D: u8 = 0;";
+        let mut statics = Statics(Vec::new());
+        statics.visit_file(&syn::parse_file(text).unwrap());
+        let expected = [(1, "A"), (2, "B"), (3, "C")].map(|(line, name)| (line, name.to_owned()));
+        assert_eq!(statics.0, expected);
     }
 
     #[test]
     fn only_listed_statics_are_allowed_and_the_list_is_current() {
         let text = "static TABLE: [u8; 1] = [0];\nstatic COUNT: AtomicU64 = AtomicU64::new(0);\n";
-        let paths = [format!("{FOLDER}a.rs"), "node/src/a.rs".to_owned()];
-        let files: Texts = paths.into_iter().map(|path| (path, text.to_owned())).collect();
+        let files = syntax::of(&[(&format!("{FOLDER}a.rs"), text), ("node/src/a.rs", text)]);
         let found = problems(&files, &[("a.rs", "TABLE"), ("b.rs", "COUNT")]);
         assert_eq!(found.len(), 2, "{found:?}");
         assert!(found[0].starts_with("node/crates/rpc/src/a.rs:2: "), "{found:?}");

@@ -269,7 +269,10 @@ impl Session<'_> {
             |leader| *leader = LeaderKey::default(),
             |leader| leader.rev += 1,
             |leader| leader.rev = 0,
-            |leader| (leader.key, leader.rev) = (bytes("absent"), -1),
+            |leader| {
+                leader.key = bytes("absent");
+                leader.rev = -1;
+            },
             |leader| leader.lease = 99,
         ];
         self.proclaim(&client, None, "w");
