@@ -35,6 +35,8 @@ pub(crate) fn physical_bytes() -> u64 {
 /// The memory that this process may use: that of the machine, of its control groups, or `GOMEMLIMIT`,
 /// which is how etcd is configured. The smallest counts. `root` is the root directory.
 fn memory_bytes(root: &Path, go_limit: Option<&str>) -> Option<u64> {
+    // Not procfs's `Meminfo`, which requires lines that sandboxes such as gVisor omit. Not `sysinfo`
+    // either: in a system container, only this file may show the limit.
     let machine = std::fs::read_to_string(root.join("proc/meminfo")).ok().and_then(|text| {
         let line = text.lines().find(|line| line.starts_with("MemTotal:"))?;
         let kib: u64 = line.split_whitespace().nth(1)?.parse().ok()?;

@@ -10,14 +10,15 @@
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
-use std::io;
+use std::io::{self, Seek as _};
 use std::ops::Range;
-use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use procfs::FromRead;
+use procfs::process::{Stat, StatM};
 
 use crate::mmap::MappedRegion;
 
@@ -188,14 +189,13 @@ impl Evictions {
     }
 
     fn read(&self) -> Option<Paging> {
-        let field = |file: &Option<File>, index: usize| {
-            let mut buffer = [0; 256];
-            let len = file.as_ref()?.read_at(&mut buffer, 0).ok()?;
-            // In `stat`, the fields follow a name in parentheses, which may contain anything.
-            let fields = buffer[..len].rsplit(|byte| *byte == b')').next()?;
-            str::from_utf8(fields).ok()?.split_whitespace().nth(index)?.parse().ok()
-        };
-        Some(Paging { file_pages: field(&self.statm, 2)?, major_faults: field(&self.stat, 9)? })
+        fn again<T: FromRead>(mut file: &File) -> Option<T> {
+            file.rewind().ok()?;
+            T::from_read(file).ok()
+        }
+        let memory: StatM = again(self.statm.as_ref()?)?;
+        let stat: Stat = again(self.stat.as_ref()?)?;
+        Some(Paging { file_pages: memory.shared, major_faults: stat.majflt })
     }
 }
 

@@ -110,10 +110,9 @@ pub async fn cpu(
 
 /// The memory of this process that the kernel cannot drop, unlike pages of the database; 0 if unknown.
 pub fn anonymous_bytes() -> usize {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
-    let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
-    kilobytes.unwrap_or(0_usize) * 1024
+    let memory = procfs::process::Process::myself().and_then(|process| process.statm());
+    let pages = memory.map_or(0, |memory| memory.resident.saturating_sub(memory.shared));
+    (pages * procfs::page_size()) as usize
 }
 
 /// Takes samples while `wait` runs.

@@ -1,6 +1,6 @@
 //! The live view: the health and the usage on the alternate screen of a terminal, until the user quits.
 
-use std::io::{self, IsTerminal as _};
+use std::io;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -45,11 +45,7 @@ impl Drop for Screen {
 
 /// Whether the output is a terminal that this process may control. A background job would be stopped.
 pub(crate) fn has_terminal() -> bool {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let fields: Vec<_> = stat.rsplit(") ").take(1).flat_map(|rest| rest.split(' ')).collect();
-    let own_group = fields.get(2);
-    let foreground_group = fields.get(5);
-    io::stdout().is_terminal() && own_group == foreground_group
+    rustix::termios::tcgetpgrp(io::stdout()) == Ok(rustix::process::getpgrp())
 }
 
 pub(crate) async fn show(session: &Session, flags: &Flags, first: Observed) -> Result<()> {

@@ -81,11 +81,9 @@ impl Symbols {
 
 /// The address of the program's entry point in this process.
 fn entry_point() -> io::Result<u64> {
-    let vector = std::fs::read("/proc/self/auxv")?;
-    let mut pairs = vector.chunks_exact(16);
-    let entry = pairs.find(|pair| number(&pair[..8]) == AT_ENTRY);
-    let entry = entry.ok_or_else(|| io::Error::other("/proc/self/auxv has no AT_ENTRY"))?;
-    Ok(number(&entry[8..]))
+    let vector = procfs::process::Process::myself().and_then(|process| process.auxv());
+    let entry = vector.map_err(io::Error::other)?.get(&AT_ENTRY).copied();
+    entry.ok_or_else(|| io::Error::other("/proc/self/auxv has no AT_ENTRY"))
 }
 
 fn number(little_endian: &[u8]) -> u64 {

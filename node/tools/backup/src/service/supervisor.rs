@@ -31,12 +31,10 @@ const SHORT_PERIOD: u32 = 2;
 /// In the same unit: the period of the claim otherwise, and that of reading the catalog.
 const LONG_PERIOD: u32 = 12;
 
-const HOST_NAME: &str = "/proc/sys/kernel/hostname";
-
 /// Returns only if the service cannot start.
 pub(super) fn run(flags: &Flags, rules: &Rules, listen: Option<SocketAddr>) -> Result<String> {
-    let machine = flags.machine.clone().map_or_else(|| std::fs::read_to_string(HOST_NAME), Ok);
-    let machine = machine.context("cannot read the host name; set --machine")?;
+    let host_name = || rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let machine = flags.machine.clone().unwrap_or_else(host_name);
     let gauges =
         Arc::new(Mutex::new(Gauges { observed: Some(Instant::now()), ..Gauges::default() }));
     if let Some(address) = listen {
