@@ -12,14 +12,13 @@
 //! All functions are pure. `server` collects the facts, and every observer shows the same [`Verdict`].
 #![forbid(unsafe_code)]
 
-mod cause;
 mod monitor;
 mod report;
 pub mod signs;
 mod verdict;
 
-pub use cause::{Cause, Level};
 pub use monitor::{Monitor, PEER_CHECK_TIME_MAX, Peers, SAMPLE_INTERVAL, Sample};
+pub use quorum::{Cause, Level};
 pub use report::{Event, Report, ReportedFinding, Request};
 pub use verdict::{Finding, Service, Verdict};
 

@@ -17,7 +17,7 @@
 
 use std::time::Duration;
 
-use crate::cause::Cause;
+use crate::Cause;
 use crate::verdict::{Finding, Service};
 
 /// The time between two calls of [`Monitor::sample`].

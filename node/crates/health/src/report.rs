@@ -3,7 +3,7 @@
 use prost::Message;
 use serde::Serialize;
 
-use crate::cause::Level;
+use crate::Level;
 use crate::verdict::{Finding, Verdict};
 
 /// Asks a member for its health.

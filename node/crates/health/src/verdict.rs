@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::cause::{Cause, Level};
+use crate::{Cause, Level};
 
 /// One thing that is wrong.
 #[derive(Debug, Clone, PartialEq, Eq)]

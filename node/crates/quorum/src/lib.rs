@@ -36,6 +36,7 @@
 //! it must mean the same on every member.
 #![forbid(unsafe_code)]
 
+mod cause;
 pub mod etcd;
 mod fault;
 mod health;
@@ -47,6 +48,7 @@ mod verdict;
 
 use std::time::Duration;
 
+pub use cause::{Cause, Level};
 pub use fault::{
     DATABASE_STALL_MIN, DISK_TEST_TIME_MAX, Fault, LOG_STALL_MIN, TEST_DISKS_METADATA, is_own_error,
 };
