@@ -21,7 +21,7 @@ use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use parking_lot::Mutex;
-use quorum::{DISK_TEST_TIME_MAX, Fault, TEST_DISKS_METADATA};
+use quorum::{DISK_TEST_TIME_MAX, Fault, Finding, TEST_DISKS_METADATA};
 use sha2::{Digest as _, Sha256};
 use tonic::Request;
 use tonic::metadata::AsciiMetadataValue;
@@ -140,15 +140,15 @@ pub(crate) struct MemberStatus {
     pub status: pb::StatusResponse,
     /// whether it served a read: linearizable from a voter, serializable from a learner
     pub served: bool,
-    /// the findings of its verdict that are no errors, each with its cause and next step
-    pub warnings: Vec<String>,
+    /// the findings of its verdict that are no errors
+    pub warnings: Vec<Finding>,
 }
 
 impl MemberStatus {
     /// Whether it served a read and reports no fault. A member whose disk is full, or hangs while
     /// nothing is written, still serves reads.
     pub(crate) fn is_good(&self) -> bool {
-        self.served && Fault::of(&self.status.errors, false).is_none()
+        self.served && Fault::of(&Finding::parse_all(&self.status.errors), false).is_none()
     }
 }
 

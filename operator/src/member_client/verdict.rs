@@ -2,23 +2,20 @@
 //! need a call of their own.
 
 use api::etcdserverpb as pb;
-use health::{Cause, Level, Report, Request};
+use health::{Finding, Level, Report, Request};
 use tonic_prost::ProstCodec;
 
 use super::{ANSWER_BYTES_MAX, ASK, Error, Members, answer, bounded};
 
 impl Members {
-    /// The warnings in the form of the errors of `Status`. etcd and earlier versions have none.
-    pub(super) async fn warnings(&self, url: &str) -> Vec<String> {
+    /// The findings that are not in `Status`. etcd has none.
+    pub(super) async fn warnings(&self, url: &str) -> Vec<Finding> {
         if self.etcd_urls.iter().any(|etcd| etcd == url) {
             return Vec::new();
         }
         let findings = self.report(url).await.map(|report| report.findings).unwrap_or_default();
-        findings
-            .iter()
-            .filter(|finding| finding.level == "warning")
-            .map(|finding| format!("{}: {}; {}", finding.cause, finding.text, finding.next_step))
-            .collect()
+        let findings = findings.into_iter().map(Finding::from);
+        findings.filter(|finding| finding.level == Level::Warning).collect()
     }
 
     /// It has as much time as the read next to it.
@@ -37,27 +34,27 @@ impl Members {
 
 /// Whether the member reports that it cannot serve a linearizable read. While nothing commits, it can.
 pub(super) fn is_out_of_service(status: &pb::StatusResponse) -> bool {
-    let own = status.errors.iter().filter(|error| quorum::is_own_error(error));
-    own.filter_map(|error| Cause::of_error(error)).any(|cause| cause.level() == Level::Unavailable)
+    let findings = Finding::parse_all(&status.errors);
+    findings.iter().any(|finding| finding.is_fault() && finding.level == Level::Unavailable)
 }
 
 #[cfg(test)]
 mod tests {
-    use health::{Finding, Service, Verdict};
+    use health::{Cause, Service, Verdict};
     use prost::Message as _;
 
     use super::*;
     use crate::fixtures::grpc_server;
 
     #[tokio::test]
-    async fn warnings_have_their_next_step_and_an_earlier_version_has_none() {
+    async fn warnings_have_their_next_step_and_etcd_has_none() {
         let warning = Finding::new(Cause::CpuThrottled, "seen");
         let findings = vec![Finding::new(Cause::DiskHangs, "seen"), warning.clone()];
         let report = Report::new(&Verdict::new(findings, Service::Serving), Vec::new());
         let url = grpc_server(Ok(report.encode_to_vec())).await;
-        assert_eq!(Members::default().warnings(&url).await, [warning.to_string()]);
-        let earlier = grpc_server(Err(tonic::Status::unimplemented("unknown service"))).await;
-        assert_eq!(Members::default().warnings(&earlier).await, [""; 0]);
+        assert_eq!(Members::default().warnings(&url).await, [warning]);
+        let etcd = grpc_server(Err(tonic::Status::unimplemented("unknown service"))).await;
+        assert_eq!(Members::default().warnings(&etcd).await, []);
     }
 
     #[tokio::test]

@@ -1,7 +1,7 @@
 //! The planner's facts about one member: its object, its Pod, its volume and its response.
 
 use crd::{OperationKind, QuorateMember};
-use health::Cause;
+use health::{Cause, Finding};
 use kube::ResourceExt as _;
 use manifests::HostTemplate;
 use planner::{
@@ -123,8 +123,8 @@ pub(super) fn probe(
         };
     };
     let status = &response.status;
-    let errors = || status.errors.iter();
-    let is_commit_stall = |error: &&String| Cause::of_error(error) == Some(Cause::NothingCommits);
+    let errors = Finding::parse_all(&status.errors);
+    let clean = |finding: &Finding| finding.clone().with_texts(|text| printable(text));
     Probe::Answered(Answer {
         id: MemberId(member_id(response)),
         cluster_id: ClusterId(cluster_id(response)),
@@ -134,9 +134,12 @@ pub(super) fn probe(
         term: status.raft_term,
         raft_index: status.raft_index,
         applied_index: status.raft_applied_index,
-        errors: errors().filter(|error| quorum::is_own_error(error)).map(printable).collect(),
-        commit_stall: errors().find(is_commit_stall).map(printable),
-        warnings: response.warnings.iter().map(printable).collect(),
+        errors: errors.iter().filter(|error| error.is_fault()).map(clean).collect(),
+        commit_stall: errors
+            .iter()
+            .find(|error| error.cause == Cause::NothingCommits)
+            .map(|stall| Box::new(clean(stall))),
+        warnings: response.warnings.iter().map(clean).collect(),
         version,
         db_size: u64::try_from(status.db_size).unwrap_or_default(),
         db_in_use: u64::try_from(status.db_size_in_use).unwrap_or_default(),

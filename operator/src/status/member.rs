@@ -4,7 +4,6 @@ use crd::{
     ConditionStatus, ConditionType, Health, MemberSummary, QuorateMember, QuorateMemberStatus,
     Reason, Role, Waiting, set_condition,
 };
-use health::Cause;
 use kube::ResourceExt as _;
 use manifests::HostTemplate;
 use planner::{Observed, Probe};
@@ -160,8 +159,8 @@ fn verdict(probe: &Probe) -> Option<String> {
     let Probe::Answered(answer) = probe else {
         return None;
     };
-    let cause = Cause::of_error(answer.errors.first()?)?;
-    Some(format!("the member reports {}; {}", cause.name(), cause.next_step()))
+    let first = answer.errors.first().filter(|error| !error.name.is_empty())?;
+    Some(format!("the member reports {}; {}", first.name, first.remedy()))
 }
 
 fn health(probe: &Probe) -> Health {

@@ -18,9 +18,9 @@ pub mod signs;
 mod verdict;
 
 pub use monitor::{Monitor, PEER_CHECK_TIME_MAX, Peers, SAMPLE_INTERVAL, Sample};
-pub use quorum::{Cause, Level};
-pub use report::{Event, Report, ReportedFinding, Request};
-pub use verdict::{Finding, Service, Verdict};
+pub use quorum::{Cause, Finding, Level};
+pub use report::{Event, FindingMessage, Report, Request};
+pub use verdict::{Service, Verdict};
 
 /// The gRPC method that returns a [`Report`].
 pub const METHOD: &str = "/quorate.Health/Report";

@@ -17,8 +17,8 @@
 
 use std::time::Duration;
 
-use crate::Cause;
-use crate::verdict::{Finding, Service};
+use crate::verdict::Service;
+use crate::{Cause, Finding};
 
 /// The time between two calls of [`Monitor::sample`].
 pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);

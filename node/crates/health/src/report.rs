@@ -3,8 +3,8 @@
 use prost::Message;
 use serde::Serialize;
 
-use crate::Level;
-use crate::verdict::{Finding, Verdict};
+use crate::verdict::Verdict;
+use crate::{Finding, Level};
 
 /// Asks a member for its health.
 #[derive(Clone, PartialEq, Message)]
@@ -15,7 +15,7 @@ pub struct Request {}
 pub struct Report {
     /// Causes before their effects.
     #[prost(message, repeated, tag = "1")]
-    pub findings: Vec<ReportedFinding>,
+    pub findings: Vec<FindingMessage>,
     /// Whether the member sends its clients to the others.
     #[prost(bool, tag = "2")]
     pub is_withdrawn: bool,
@@ -24,9 +24,9 @@ pub struct Report {
     pub events: Vec<Event>,
 }
 
-/// A [`Finding`] as text, so that a reader can show a cause that a later version has added.
+/// A [`Finding`] on the wire.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
-pub struct ReportedFinding {
+pub struct FindingMessage {
     #[prost(string, tag = "1")]
     pub cause: String,
     /// `warning`, `degraded` or `unavailable`
@@ -52,25 +52,31 @@ impl Report {
     /// The report of a verdict.
     pub fn new(verdict: &Verdict, events: Vec<Event>) -> Report {
         Report {
-            findings: verdict.findings().iter().map(ReportedFinding::from).collect(),
+            findings: verdict.findings().iter().map(FindingMessage::from).collect(),
             is_withdrawn: verdict.service.is_withdrawn(),
             events,
         }
     }
 }
 
-impl From<&Finding> for ReportedFinding {
-    fn from(finding: &Finding) -> ReportedFinding {
-        let level = match finding.cause.level() {
-            Level::Warning => "warning",
-            Level::Degraded => "degraded",
-            Level::Unavailable => "unavailable",
-        };
-        ReportedFinding {
-            cause: finding.cause.name().to_owned(),
-            level: level.to_owned(),
+impl From<&Finding> for FindingMessage {
+    fn from(finding: &Finding) -> FindingMessage {
+        FindingMessage {
+            cause: finding.name.clone(),
+            level: finding.level.name().to_owned(),
             text: finding.text.clone(),
-            next_step: finding.cause.next_step().to_owned(),
+            next_step: finding.next_step.clone(),
+        }
+    }
+}
+
+impl From<FindingMessage> for Finding {
+    fn from(message: FindingMessage) -> Finding {
+        Finding {
+            level: Level::named(&message.level),
+            text: message.text,
+            next_step: message.next_step,
+            ..Finding::named(&message.cause)
         }
     }
 }

@@ -2,29 +2,7 @@
 
 use std::fmt;
 
-use crate::{Cause, Level};
-
-/// One thing that is wrong.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
-    pub cause: Cause,
-    /// What the member has observed, with its numbers.
-    pub text: String,
-}
-
-impl Finding {
-    /// `text` is a sentence without a capital letter or a full stop.
-    pub fn new(cause: Cause, text: impl Into<String>) -> Finding {
-        Finding { cause, text: text.into() }
-    }
-}
-
-/// The form in `Status`, in the probes and in the log, which [`Cause::of_error`] reads.
-impl fmt::Display for Finding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}; {}", self.cause.name(), self.text, self.cause.next_step())
-    }
-}
+use crate::{Cause, Finding, Level};
 
 /// Whether a member accepts the calls that need progress.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -78,21 +56,20 @@ impl Verdict {
         self.findings.iter().any(|finding| finding.cause.level() >= level)
     }
 
-    /// The errors of `Status`. Installers and earlier operators count each error against the member,
-    /// so warnings are not among them. For a lost quorum there is etcd's own error.
-    pub fn errors(&self) -> Vec<String> {
+    /// The findings for `Status`. Installers count each error against the member, so warnings are
+    /// not among them. For a lost quorum there is etcd's own error.
+    pub fn errors(&self) -> Vec<Finding> {
         let is_error = |finding: &&Finding| {
-            finding.cause.level() >= Level::Degraded && finding.cause != Cause::NoQuorum
+            finding.level >= Level::Degraded && finding.cause != Cause::NoQuorum
         };
-        self.findings.iter().filter(is_error).map(Finding::to_string).collect()
+        self.findings.iter().filter(is_error).cloned().collect()
     }
 }
 
 /// All findings in one line.
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let texts: Vec<String> = self.findings.iter().map(Finding::to_string).collect();
-        f.write_str(&texts.join(". "))
+        f.write_str(&Finding::join(&self.findings))
     }
 }
 
@@ -107,7 +84,6 @@ mod tests {
             let is_about_all = matches!(cause, Cause::NoQuorum | Cause::NothingCommits);
             let is_fault = cause.level() > Level::Warning && !is_about_all;
             assert_eq!(quorum::Fault::of(&errors, false).is_some(), is_fault, "{cause:?}");
-            assert!(errors.iter().all(|error| Cause::of_error(error) == Some(cause)));
         }
     }
 

@@ -18,16 +18,19 @@ macro_rules! causes {
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Cause {
             $($name,)*
+            /// One that a later version has added, or an error that names none.
+            Unknown,
         }
 
         impl Cause {
-            /// All causes. One that can explain another comes before it.
+            /// All causes that a member of this version reports. One that can explain another comes before it.
             pub const ALL: &[Cause] = &[$(Cause::$name,)*];
 
             /// The name in errors, metrics and JSON.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Cause::$name => stringify!($name),)*
+                    Cause::Unknown => "Unknown",
                 }
             }
 
@@ -35,6 +38,7 @@ macro_rules! causes {
             pub fn level(self) -> Level {
                 match self {
                     $(Cause::$name => Level::$level,)*
+                    Cause::Unknown => Level::Degraded,
                 }
             }
 
@@ -42,6 +46,7 @@ macro_rules! causes {
             pub fn next_step(self) -> &'static str {
                 match self {
                     $(Cause::$name => $next_step,)*
+                    Cause::Unknown => "read its log",
                 }
             }
         }
@@ -70,13 +75,30 @@ causes! {
 }
 
 impl Cause {
-    /// The cause with this name; `None` if a later version has added it.
-    pub fn named(name: &str) -> Option<Cause> {
-        Cause::ALL.iter().copied().find(|cause| cause.name() == name)
+    /// The cause with this name.
+    pub fn named(name: &str) -> Cause {
+        Cause::ALL.iter().copied().find(|cause| cause.name() == name).unwrap_or(Cause::Unknown)
     }
 
-    /// The cause of an error of `Status`; `None` for those of etcd and of earlier versions.
-    pub fn of_error(error: &str) -> Option<Cause> {
-        Cause::named(error.split_once(':')?.0)
+    /// Whether all members suffer from it, so that it counts against none of them.
+    pub fn is_about_cluster(self) -> bool {
+        matches!(self, Cause::NoQuorum | Cause::NothingCommits)
+    }
+}
+
+impl Level {
+    /// The name in a member's health report.
+    pub fn name(self) -> &'static str {
+        match self {
+            Level::Warning => "warning",
+            Level::Degraded => "degraded",
+            Level::Unavailable => "unavailable",
+        }
+    }
+
+    /// The level with this name. One that a later version has added counts against the member.
+    pub fn named(name: &str) -> Level {
+        let others = [Level::Warning, Level::Unavailable];
+        others.into_iter().find(|level| level.name() == name).unwrap_or(Level::Degraded)
     }
 }

@@ -31,14 +31,16 @@
 //! properties of the rule. With etcd's rule, the same search finds four kinds of step that make a
 //! crash fatal.
 //!
-//! This crate derives health from what an observer has seen ([`Health`], [`Fault`]), but observes
-//! nothing itself, and contains no raft, authorization or error codes. The rule applies only before a change is in the log: when an entry is applied,
+//! This crate derives health from what an observer has seen ([`Health`], [`Fault`]) and from what a
+//! member reports ([`Finding`], [`Cause`]), but observes nothing itself,
+//! and contains no raft, authorization or error codes. The rule applies only before a change is in the log: when an entry is applied,
 //! it must mean the same on every member.
 #![forbid(unsafe_code)]
 
 mod cause;
 pub mod etcd;
 mod fault;
+mod finding;
 mod health;
 mod majority;
 mod rule;
@@ -50,8 +52,9 @@ use std::time::Duration;
 
 pub use cause::{Cause, Level};
 pub use fault::{
-    DATABASE_STALL_MIN, DISK_TEST_TIME_MAX, Fault, LOG_STALL_MIN, TEST_DISKS_METADATA, is_own_error,
+    DATABASE_STALL_MIN, DISK_TEST_TIME_MAX, Fault, LOG_STALL_MIN, TEST_DISKS_METADATA,
 };
+pub use finding::Finding;
 pub use health::{HEALTH_INTERVAL, Health, LEARNER_INTERVAL, UnhealthyReason, interval};
 pub use majority::need;
 pub use rule::check_step;

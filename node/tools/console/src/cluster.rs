@@ -9,7 +9,7 @@ use connect::Session;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
-use top::{Health, Readings};
+use top::{HealthHistory, Readings};
 
 use crate::history::{History, Point};
 
@@ -24,7 +24,7 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(5);
 /// The latest state, and all points.
 #[derive(Default)]
 pub(crate) struct Sampled {
-    health: Health,
+    health: HealthHistory,
     /// Why the member list cannot be read.
     error: Option<String>,
     pub(crate) history: History,

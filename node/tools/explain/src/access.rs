@@ -4,7 +4,7 @@
 use connect::{Cause, Failure};
 use serde_json::{Value, json};
 
-use crate::finding::{Finding, Severity};
+use crate::finding::{ClusterFinding, Severity};
 use crate::findings;
 use crate::format::{bytes, columns};
 use crate::glimpse::Glimpse;
@@ -57,7 +57,7 @@ pub(crate) fn amend(report: &mut Report, access: Access) {
         findings.push(finding(failure.cause, failure.reason()));
     }
     if access.lacks_root && restricted.is_empty() {
-        findings.push(Finding {
+        findings.push(ClusterFinding {
             severity: Severity::Note,
             code: "not_root",
             cause: None,
@@ -120,7 +120,7 @@ fn contains(errors: &[Unanswered], endpoint: &str) -> bool {
 }
 
 /// Removes the findings that would not hold if the members that deny their status were healthy.
-fn withdraw(cluster: &Cluster, restricted: &[Unanswered], findings: &mut Vec<Finding>) {
+fn withdraw(cluster: &Cluster, restricted: &[Unanswered], findings: &mut Vec<ClusterFinding>) {
     let mut hidden_voters = 0;
     for member in &cluster.members {
         let id = member.listed.id;
@@ -147,10 +147,10 @@ fn withdraw(cluster: &Cluster, restricted: &[Unanswered], findings: &mut Vec<Fin
     });
 }
 
-fn no_leader(restricted: &[Unanswered]) -> Option<Finding> {
+fn no_leader(restricted: &[Unanswered]) -> Option<ClusterFinding> {
     let glimpses = restricted.iter().filter_map(|error| error.glimpse.as_ref());
     let has_leader = glimpses.map(|glimpse| glimpse.has_leader).max()?;
-    (!has_leader).then(|| Finding {
+    (!has_leader).then(|| ClusterFinding {
         severity: Severity::Critical,
         code: "no_leader_in_metrics",
         cause: None,
@@ -161,7 +161,7 @@ fn no_leader(restricted: &[Unanswered]) -> Option<Finding> {
 }
 
 /// One finding for each cause, with all endpoints that have it.
-fn by_cause(errors: &[Unanswered]) -> impl Iterator<Item = Finding> {
+fn by_cause(errors: &[Unanswered]) -> impl Iterator<Item = ClusterFinding> {
     errors.iter().enumerate().filter_map(|(index, first)| {
         let cause = first.failure.cause;
         let is_same = |error: &&Unanswered| error.failure.cause == cause;
@@ -185,7 +185,7 @@ fn by_cause(errors: &[Unanswered]) -> impl Iterator<Item = Finding> {
     })
 }
 
-fn finding(cause: Cause, message: String) -> Finding {
+fn finding(cause: Cause, message: String) -> ClusterFinding {
     let code = match cause {
         Cause::UserRequired => "user_required",
         Cause::LoginRejected => "login_rejected",
@@ -198,7 +198,7 @@ fn finding(cause: Cause, message: String) -> Finding {
     if remedy.contains("--user") {
         remedy += "; in the kubectl plugin, --user is called --login";
     }
-    Finding::new(Severity::Warning, code, None, message, remedy)
+    ClusterFinding::new(Severity::Warning, code, None, message, remedy)
 }
 
 #[cfg(test)]

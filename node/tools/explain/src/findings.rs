@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use health::Cause;
 use quorum::{Fault, Health, UnhealthyReason};
 
-use crate::finding::{Finding, Severity};
+use crate::finding::{ClusterFinding, Diagnosis, Severity};
 use crate::observed::{Disk, Found, Stopped};
 use crate::report::{Cluster, Member, Report};
 use crate::silence::Silence;
@@ -23,7 +23,7 @@ const READY_TENTHS: u64 = 9;
 const QUOTA_PERCENT: i64 = 80;
 
 /// All findings of a report, the most severe first.
-pub(crate) fn of(report: &Report) -> Vec<Finding> {
+pub(crate) fn of(report: &Report) -> Vec<ClusterFinding> {
     let mut findings = Vec::new();
     if report.clusters.len() > 1 {
         let clusters: Vec<String> = report
@@ -35,7 +35,7 @@ pub(crate) fn of(report: &Report) -> Vec<Finding> {
                 format!("{:x} ({})", cluster.id, endpoints.join(", "))
             })
             .collect();
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Critical,
             "clusters_differ",
             None,
@@ -56,7 +56,7 @@ pub(crate) fn of(report: &Report) -> Vec<Finding> {
 }
 
 /// The verdicts of the members that have returned their metrics, but no status.
-fn of_metrics(report: &Report, findings: &mut Vec<Finding>) {
+fn of_metrics(report: &Report, findings: &mut Vec<ClusterFinding>) {
     let answers = report.clusters.iter().flat_map(Cluster::answers);
     let mut seen: BTreeSet<u64> = answers.map(|(member, _)| member.listed.id).collect();
     for error in &report.unanswered {
@@ -68,7 +68,7 @@ fn of_metrics(report: &Report, findings: &mut Vec<Finding>) {
     }
 }
 
-fn of_unlisted(report: &Report, findings: &mut Vec<Finding>) {
+fn of_unlisted(report: &Report, findings: &mut Vec<ClusterFinding>) {
     for (endpoint, error) in &report.unlisted {
         let silence = report.silence(endpoint);
         let evidence = evidence(silence);
@@ -80,8 +80,8 @@ fn of_unlisted(report: &Report, findings: &mut Vec<Finding>) {
             "endpoint {endpoint} does not answer ({error}), and no member list contains it{evidence}"
         );
         let finding =
-            Finding::new(Severity::Warning, "endpoint_unreachable", None, message, remedy);
-        findings.push(finding.because(silence.map(Silence::name)));
+            ClusterFinding::new(Severity::Warning, "endpoint_unreachable", None, message, remedy);
+        findings.push(finding.because(silence.map(Diagnosis::Silent)));
     }
     if report.clusters.is_empty() && !report.unlisted.is_empty() {
         let mut silences = report.unlisted.iter().map(|(endpoint, _)| report.silence(endpoint));
@@ -92,8 +92,8 @@ fn of_unlisted(report: &Report, findings: &mut Vec<Finding>) {
             Silence::next_step,
         );
         let message = "no endpoint answers, so the state of the cluster is unknown".to_owned();
-        let finding = Finding::new(Severity::Critical, "no_answer", None, message, remedy);
-        findings.push(finding.because(common.map(Silence::name)));
+        let finding = ClusterFinding::new(Severity::Critical, "no_answer", None, message, remedy);
+        findings.push(finding.because(common.map(Diagnosis::Silent)));
     }
 }
 
@@ -102,7 +102,7 @@ fn evidence(silence: Option<Silence>) -> String {
     silence.map_or(String::new(), |silence| format!("; {}: {}", silence.name(), silence.text()))
 }
 
-fn of_cluster(cluster: &Cluster, report: &Report, findings: &mut Vec<Finding>) {
+fn of_cluster(cluster: &Cluster, report: &Report, findings: &mut Vec<ClusterFinding>) {
     quorum_of(cluster, findings);
     for member in &cluster.members {
         of_member(cluster, member, report.silence_of(member), findings);
@@ -131,29 +131,35 @@ fn of_cluster(cluster: &Cluster, report: &Report, findings: &mut Vec<Finding>) {
             "CORRUPT" => "alarm_corrupt",
             _ => "alarm",
         };
-        findings.push(Finding::new(Severity::Critical, code, Some(alarm.member), message, remedy));
+        findings.push(ClusterFinding::new(
+            Severity::Critical,
+            code,
+            Some(alarm.member),
+            message,
+            remedy,
+        ));
     }
 }
 
-fn quorum_of(cluster: &Cluster, findings: &mut Vec<Finding>) {
+fn quorum_of(cluster: &Cluster, findings: &mut Vec<ClusterFinding>) {
     let voters = cluster.quorum.voters;
     let healthy = cluster.quorum.healthy.len();
     let need = cluster.quorum.need();
     let mut verdicts = cluster.answers().flat_map(|(_, answer)| answer.verdict());
-    let stall = verdicts.find(|found| found.cause == Cause::NothingCommits.name());
+    let stall = verdicts.find(|found| found.cause == Cause::NothingCommits);
     if healthy < need {
         findings.push(no_quorum(cluster));
     } else if !cluster.has_leader {
         let is_lasting = cluster.answers().any(|(_, answer)| answer.reports(Cause::NoQuorum));
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Critical,
             "no_leader",
             None,
             format!("there is no leader, although {healthy} of {voters} voters answer and {need} are enough"),
             "an election may be in progress: run this command again in a few seconds; if there is still no leader, check whether the members reach each other's peer URLs",
-        ).because(is_lasting.then(|| Cause::NoQuorum.name())));
+        ).because(is_lasting.then(Diagnosis::no_quorum)));
     } else if cluster.failures_tolerated == 0 && voters > 2 {
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Warning,
             "no_margin",
             None,
@@ -164,13 +170,18 @@ fn quorum_of(cluster: &Cluster, findings: &mut Vec<Finding>) {
         ));
     }
     if let Some(stall) = stall {
-        let message = format!("{}: {}", stall.cause, stall.text);
-        let finding =
-            Finding::new(Severity::Critical, "nothing_commits", None, message, stall.next_step);
-        findings.push(finding.because(Some(stall.cause)));
+        let message = format!("{}: {}", stall.name, stall.text);
+        let finding = ClusterFinding::new(
+            Severity::Critical,
+            "nothing_commits",
+            None,
+            message,
+            stall.remedy(),
+        );
+        findings.push(finding.because(Diagnosis::reported(&stall)));
     }
     if voters.is_multiple_of(2) && voters > 0 {
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Note,
             "even_voters",
             None,
@@ -180,7 +191,7 @@ fn quorum_of(cluster: &Cluster, findings: &mut Vec<Finding>) {
     }
 }
 
-fn no_quorum(cluster: &Cluster) -> Finding {
+fn no_quorum(cluster: &Cluster) -> ClusterFinding {
     let voters = cluster.quorum.voters;
     let healthy = cluster.quorum.healthy.len();
     let need = cluster.quorum.need();
@@ -214,21 +225,21 @@ fn no_quorum(cluster: &Cluster) -> Finding {
     let message = format!(
         "there is no quorum: {healthy} of {voters} voters are healthy, {need} are needed{consequence}"
     );
-    Finding::new(Severity::Critical, "no_quorum", None, message, remedy)
-        .because(Some(Cause::NoQuorum.name()))
+    ClusterFinding::new(Severity::Critical, "no_quorum", None, message, remedy)
+        .because(Some(Diagnosis::no_quorum()))
 }
 
 fn of_member(
     cluster: &Cluster,
     member: &Member,
     silence: Option<Silence>,
-    findings: &mut Vec<Finding>,
+    findings: &mut Vec<ClusterFinding>,
 ) {
     let id = Some(member.listed.id);
     let name = cluster.name(member.listed.id);
     for (endpoint, error) in &member.failures {
         if member.answer.is_some() {
-            findings.push(Finding::new(
+            findings.push(ClusterFinding::new(
                 Severity::Note,
                 "endpoint_unreachable",
                 id,
@@ -241,7 +252,7 @@ fn of_member(
         findings.extend(verdict::of_answer(&name, answer));
     }
     match (&member.answer, member.health) {
-        (None, Health::Unhealthy(UnhealthyReason::NotStarted)) => findings.push(Finding::new(
+        (None, Health::Unhealthy(UnhealthyReason::NotStarted)) => findings.push(ClusterFinding::new(
             Severity::Warning,
             "member_not_started",
             id,
@@ -255,37 +266,37 @@ fn of_member(
                 .map(|(endpoint, error)| format!("{endpoint}: {error}"))
                 .collect();
             let tried = if tried.is_empty() { "it has no client URL".to_owned() } else { tried.join("; ") };
-            findings.push(Finding::new(
+            findings.push(ClusterFinding::new(
                 Severity::Warning,
                 "member_unreachable",
                 id,
                 format!("{name} does not answer ({tried}){}", evidence(silence)),
                 silence.map_or("check whether its process runs and read the end of its log; if it runs, check the network from this machine to it", Silence::next_step),
-            ).because(silence.map(Silence::name)));
+            ).because(silence.map(Diagnosis::Silent)));
         }
-        (Some(_), Health::Unhealthy(UnhealthyReason::Fault(fault @ Fault::Log))) => findings.push(Finding::new(
+        (Some(_), Health::Unhealthy(UnhealthyReason::Fault(fault @ Fault::Log))) => findings.push(ClusterFinding::new(
             Severity::Warning,
             "member_stalled",
             id,
             format!("{name} is behind the other members, and {fault}"),
             "check its disk, and whether large packets from the leader reach it; if it receives a snapshot or runs a defragmentation, wait",
-        ).because(Some("LogStalled"))),
+        ).because(Some(Diagnosis::LogStalled))),
         // Its verdict has the cause.
         (Some(_), Health::Unhealthy(UnhealthyReason::Fault(_))) => {}
-        (Some(_), Health::Unhealthy(reason)) => findings.push(Finding::new(
+        (Some(_), Health::Unhealthy(reason)) => findings.push(ClusterFinding::new(
             Severity::Warning,
             "member_disconnected",
             id,
             format!("{name} answers this machine, but from the leader's view it {reason}"),
             "check its log, and whether it and the other members reach each other's peer URLs",
-        ).because(Some("Disconnected"))),
+        ).because(Some(Diagnosis::Disconnected))),
         (Some(_), Health::Healthy) => {}
     }
     let Some(answer) = &member.answer else { return };
     let behind = member.behind.unwrap_or(0);
     let furthest = answer.applied + behind;
     if member.listed.is_learner && answer.applied * 10 < furthest * READY_TENTHS {
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Warning,
             "learner_behind",
             id,
@@ -293,7 +304,7 @@ fn of_member(
             "wait; if the lag does not shrink, check the leader's log for replication errors and the learner's log for a full disk",
         ));
     } else if behind >= BEHIND_ENTRIES {
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Warning,
             "member_behind",
             id,
@@ -301,7 +312,7 @@ fn of_member(
             "check its disk and CPU load; until it has caught up, its serializable reads return old data",
         ));
     } else if member.listed.is_learner && member.health == Health::Healthy {
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Note,
             "learner_ready",
             id,
@@ -315,7 +326,7 @@ fn of_member(
     if answer.quota_bytes > 0
         && answer.database_bytes / 100 * 100 >= answer.quota_bytes / 100 * QUOTA_PERCENT
     {
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Warning,
             "space_low",
             id,
@@ -331,7 +342,7 @@ fn of_member(
             minutes @ ..120 => format!("{minutes} min"),
             minutes => format!("{} hours", minutes / 60),
         };
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Warning,
             "history_grows",
             id,
@@ -342,11 +353,11 @@ fn of_member(
 }
 
 /// Checks whether the members agree on membership, leader and version.
-fn agreement(cluster: &Cluster, findings: &mut Vec<Finding>) {
+fn agreement(cluster: &Cluster, findings: &mut Vec<ClusterFinding>) {
     for (id, processes) in &cluster.duplicated {
         let names = processes.iter().map(|(name, endpoint)| format!("{name} ({endpoint})"));
         let names: Vec<String> = names.collect();
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Critical,
             "member_duplicated",
             Some(*id),
@@ -367,7 +378,7 @@ fn agreement(cluster: &Cluster, findings: &mut Vec<Finding>) {
         };
         let others = cluster.lists[1..].iter();
         let others: Vec<String> = others.map(|(ids, _)| names(ids)).collect();
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Warning,
             "memberships_differ",
             None,
@@ -394,7 +405,7 @@ fn agreement(cluster: &Cluster, findings: &mut Vec<Finding>) {
                 )
             })
             .collect();
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Warning,
             "leaders_differ",
             None,
@@ -405,7 +416,7 @@ fn agreement(cluster: &Cluster, findings: &mut Vec<Finding>) {
     let listed: BTreeSet<u64> = cluster.members.iter().map(|m| m.listed.id).collect();
     for (ids, _) in &cluster.lists {
         for removed in ids.iter().filter(|id| !listed.contains(id)) {
-            findings.push(Finding::new(
+            findings.push(ClusterFinding::new(
                 Severity::Warning,
                 "member_not_listed",
                 Some(*removed),
@@ -418,7 +429,7 @@ fn agreement(cluster: &Cluster, findings: &mut Vec<Finding>) {
         cluster.answers().map(|(_, answer)| minor(&answer.version)).collect();
     if minors.len() > 1 {
         let minors: Vec<&str> = minors.iter().map(String::as_str).collect();
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Note,
             "versions_differ",
             None,
@@ -433,12 +444,12 @@ fn minor(version: &str) -> String {
     version.split('.').take(2).collect::<Vec<_>>().join(".")
 }
 
-fn of_disk(disk: &Disk, report: &Report, findings: &mut Vec<Finding>) {
+fn of_disk(disk: &Disk, report: &Report, findings: &mut Vec<ClusterFinding>) {
     let path = &disk.path;
     let stopped = match &disk.found {
         Found::Stopped(stopped) => stopped,
         Found::InUse { member, cluster } => {
-            findings.push(Finding::new(
+            findings.push(ClusterFinding::new(
                 Severity::Note,
                 "disk_in_use",
                 Some(*member),
@@ -448,7 +459,7 @@ fn of_disk(disk: &Disk, report: &Report, findings: &mut Vec<Finding>) {
             return;
         }
         Found::Unreadable(error) => {
-            findings.push(Finding::new(
+            findings.push(ClusterFinding::new(
                 Severity::Critical,
                 "disk_unreadable",
                 None,
@@ -465,7 +476,7 @@ fn of_disk(disk: &Disk, report: &Report, findings: &mut Vec<Finding>) {
         .filter(|cluster| cluster.id == stopped.cluster)
         .any(|cluster| !cluster.members.iter().any(|m| m.listed.id == stopped.member));
     if stopped.removed.contains(&stopped.member) || removed_there {
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Critical,
             "disk_of_removed_member",
             id,
@@ -475,7 +486,7 @@ fn of_disk(disk: &Disk, report: &Report, findings: &mut Vec<Finding>) {
     } else if !report.clusters.is_empty()
         && !report.clusters.iter().any(|cluster| cluster.id == stopped.cluster)
     {
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Critical,
             "disk_of_another_cluster",
             id,
@@ -489,7 +500,7 @@ fn of_disk(disk: &Disk, report: &Report, findings: &mut Vec<Finding>) {
         uncommitted(path, stopped, findings);
     }
     for alarm in &stopped.alarms {
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Warning,
             "disk_has_alarm",
             Some(alarm.member),
@@ -499,10 +510,10 @@ fn of_disk(disk: &Disk, report: &Report, findings: &mut Vec<Finding>) {
     }
 }
 
-fn uncommitted(path: &str, stopped: &Stopped, findings: &mut Vec<Finding>) {
+fn uncommitted(path: &str, stopped: &Stopped, findings: &mut Vec<ClusterFinding>) {
     let tail = stopped.last_index.saturating_sub(stopped.committed);
     if tail > 0 {
-        findings.push(Finding::new(
+        findings.push(ClusterFinding::new(
             Severity::Note,
             "disk_has_uncommitted_entries",
             Some(stopped.member),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use health::Finding;
 use usage::text::printable;
 
 /// etcd's gauge that is 1 while the streams to a peer are connected, and the label with the peer.
@@ -17,8 +18,8 @@ pub(crate) struct Glimpse {
     pub(crate) applied: i64,
     pub(crate) database_bytes: i64,
     pub(crate) quota_bytes: i64,
-    /// The names of the causes in its verdict.
-    pub(crate) causes: Vec<String>,
+    /// The causes in its verdict, without their texts.
+    pub(crate) causes: Vec<Finding>,
 }
 
 impl Glimpse {
@@ -34,7 +35,7 @@ impl Glimpse {
             quota_bytes: gauge(metrics, "etcd_server_quota_backend_bytes"),
             causes: series(metrics, "quorate_health_finding", "cause")
                 .filter(|(_, value)| *value > 0.0)
-                .map(|(cause, _)| printable(cause))
+                .map(|(cause, _)| Finding::named(&printable(cause)))
                 .collect(),
         })
     }

@@ -4,7 +4,7 @@
 use quorum::{Answer, Arithmetic, Health, Step, Verdict};
 use serde_json::{Value, json};
 
-use crate::finding::Finding;
+use crate::finding::ClusterFinding;
 use crate::observed::{Alarm, Disk, Found, Listed, Program};
 use crate::report::{Cluster, Member, Report};
 
@@ -112,7 +112,7 @@ fn of_member(member: &Member) -> Value {
             "database_bytes": answer.database_bytes,
             "database_used_bytes": answer.database_used_bytes,
             "quota_bytes": answer.quota_bytes,
-            "errors": answer.errors,
+            "errors": list(&answer.errors, |error| error.to_string().into()),
             "withdrawn": answer.is_withdrawn(),
             "events": answer.health.as_ref().map(|report| &report.events),
         })
@@ -190,11 +190,11 @@ fn of_disk(disk: &Disk) -> Value {
     }
 }
 
-fn of_finding(finding: &Finding) -> Value {
+fn of_finding(finding: &ClusterFinding) -> Value {
     json!({
         "severity": finding.severity.word(),
         "code": finding.code,
-        "cause": finding.cause,
+        "cause": finding.cause.as_ref().map(|cause| cause.name()),
         "member": finding.member.map(id),
         "message": finding.message,
         "remedy": finding.remedy,

@@ -47,9 +47,12 @@ use clap::{CommandFactory as _, Parser};
 use connect::{Defaults, Session, Target, Variables};
 use platform::{Disk, RealDisk};
 
+pub use finding::{ClusterFinding, Diagnosis, Severity};
 pub use format::{bytes, columns};
-pub use observed::{Alarm, Answer, Listed, Program};
+pub use health::Cause;
+pub use observed::{Alarm, Answer, HealthReport, Listed, Program};
 pub use poll::{Unanswered, poll};
+pub use silence::Silence;
 
 /// The timeouts without a flag or a variable.
 pub const DEFAULTS: Defaults = Defaults::with_timeout(Duration::from_secs(2));
@@ -125,14 +128,23 @@ pub fn diagnose(target: Target, json: bool) -> Result<String> {
     create_report(Some(target), Vec::new(), json)
 }
 
-/// The JSON report for the console and `top`. Each member also has `health`, as in the table of the
-/// text, and its answer has `connected`, the IDs of the peers to which it has a link.
-pub async fn observe(session: &Session, timeout: Duration) -> serde_json::Value {
+/// The state of a cluster, for the console and `top`.
+#[derive(Clone, Debug, Default)]
+pub struct Observation {
+    /// The JSON report. Each member also has `health`, as in the table of the text, and its answer
+    /// has `connected`, the IDs of the peers to which it has a link.
+    pub report: serde_json::Value,
+    /// The findings of that report.
+    pub findings: Vec<ClusterFinding>,
+}
+
+/// Queries the members once.
+pub async fn observe(session: &Session, timeout: Duration) -> Observation {
     let (endpoints, access) = login::poll(session, timeout).await;
     let disks = Vec::new();
     let mut report = report::report(&observed::Observed { endpoints, disks });
     access::amend(&mut report, access);
-    json::with_links(&report)
+    Observation { report: json::with_links(&report), findings: report.findings }
 }
 
 fn create_report(target: Option<Target>, disks: Vec<observed::Disk>, json: bool) -> Result<String> {

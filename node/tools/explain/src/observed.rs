@@ -67,9 +67,9 @@ pub struct Answer {
     pub history_full_seconds: i64,
     pub alarms: Vec<Alarm>,
     /// The errors of `Status` that are about the member itself, such as a disk that hangs.
-    pub errors: Vec<String>,
-    /// `None` for etcd, and for earlier versions of Quorate.
-    pub health: Option<health::Report>,
+    pub errors: Vec<health::Finding>,
+    /// `None` for etcd.
+    pub health: Option<HealthReport>,
     /// It is behind, and has applied no entry while this command waited.
     pub log_is_stalled: bool,
     /// etcd 3.5 does not report it.
@@ -84,6 +84,14 @@ pub struct Answer {
     pub received_bytes: BTreeMap<u64, u64>,
     /// With NOSPACE, a phrase that names them.
     pub largest_prefixes: Option<String>,
+}
+
+/// The response of a member to [`health::METHOD`], parsed, bounded and safe for a terminal.
+#[derive(Clone, Debug, Default)]
+pub struct HealthReport {
+    pub findings: Vec<health::Finding>,
+    pub is_withdrawn: bool,
+    pub events: Vec<health::Event>,
 }
 
 impl Answer {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use health::Cause;
 use quorum::{Arithmetic, Health, MemberId, Policy, Role, Step, UnhealthyReason, Verdict, View};
 
-use crate::finding::Finding;
+use crate::finding::ClusterFinding;
 use crate::findings;
 use crate::observed::{Alarm, Answer, Disk, Listed, Observed, PolledEndpoint, Program};
 use crate::silence::Silence;
@@ -27,7 +27,7 @@ pub(crate) struct Report {
     /// Endpoints that answer, but deny their status.
     pub(crate) restricted: Vec<crate::Unanswered>,
     /// The most severe first.
-    pub(crate) findings: Vec<Finding>,
+    pub(crate) findings: Vec<ClusterFinding>,
 }
 
 /// One cluster, as its members describe it.
@@ -326,8 +326,8 @@ fn verdicts(view: &View) -> Vec<Verdict> {
 impl Member {
     fn is_cut_off_voter(&self) -> bool {
         let is_only_cut_off = |answer: &Answer| {
-            let mut faults = answer.verdict().into_iter().filter(crate::verdict::is_sickness);
-            answer.reports(Cause::CutOff) && faults.all(|found| found.cause == Cause::CutOff.name())
+            let mut faults = answer.verdict().into_iter().filter(health::Finding::is_fault);
+            answer.reports(Cause::CutOff) && faults.all(|found| found.cause == Cause::CutOff)
         };
         !self.listed.is_learner
             && self.health.fault().is_some()

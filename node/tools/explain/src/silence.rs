@@ -18,9 +18,9 @@ use tokio::task::JoinSet;
 use crate::glimpse::{RECEIVED_BYTES, by_peer};
 use crate::observed::Answer;
 
-/// In the order of the evidence for a process.
+/// Why an endpoint does not answer, in the order of the evidence for a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Silence {
+pub enum Silence {
     Unreachable,
     Down,
     Frozen,

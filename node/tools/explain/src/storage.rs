@@ -8,7 +8,7 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use client::Connection;
 use connect::Target;
-use quorum::{DISK_TEST_TIME_MAX, LOG_STALL_MIN, TEST_DISKS_METADATA};
+use quorum::{DISK_TEST_TIME_MAX, Finding, LOG_STALL_MIN, TEST_DISKS_METADATA};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -57,9 +57,8 @@ pub(crate) async fn test_all(polled: &mut [PolledEndpoint], target: &Target) {
 }
 
 /// The errors of a `Status` response that are about the member itself.
-pub(crate) fn own_errors(status: &pb::StatusResponse) -> Vec<String> {
-    let errors = status.errors.iter();
-    errors.filter(|error| quorum::is_own_error(error)).cloned().collect()
+pub(crate) fn own_errors(status: &pb::StatusResponse) -> Vec<Finding> {
+    Finding::parse_all(&status.errors).into_iter().filter(Finding::is_fault).collect()
 }
 
 /// The highest commit index that a member of a cluster has reported.

@@ -52,7 +52,7 @@ fn answer(id: u64, members: &[u64]) -> Answer {
         version: "3.7.3".to_owned(),
         program: Program::Quorate,
         program_version: "0.1.0".to_owned(),
-        health: Some(health::Report::default()),
+        health: Some(crate::HealthReport::default()),
         received_bytes: BTreeMap::new(),
         database_bytes: 20_480_000,
         database_used_bytes: 18_000_000,
@@ -186,12 +186,14 @@ fn one_of_three_is_down() {
     compare("one_down.json", &json::render(&report(&observed)));
 }
 
-const HUNG: &str = "a write of the log has not returned for 37 s: its disk does not answer";
+fn hung() -> health::Finding {
+    health::Finding::new(Cause::DiskHangs, "a write of the log has not returned for 37 s")
+}
 
 #[test]
 fn the_disk_of_one_of_three_hangs() {
     let mut endpoints = healthy(&[A, B, C]);
-    change(&mut endpoints, C, |answer| answer.errors.push(HUNG.to_owned()));
+    change(&mut endpoints, C, |answer| answer.errors.push(hung()));
     let observed = observed(endpoints);
     expect("disk_hangs", &observed);
     assert_eq!(codes(&observed), ["no_margin", "member_error"]);
@@ -201,7 +203,7 @@ fn the_disk_of_one_of_three_hangs() {
 #[test]
 fn the_leader_and_a_follower_cannot_store_entries() {
     let mut endpoints = healthy(&[A, B, C]);
-    change(&mut endpoints, A, |answer| answer.errors.push(HUNG.to_owned()));
+    change(&mut endpoints, A, |answer| answer.errors.push(hung()));
     change(&mut endpoints, C, |answer| {
         answer.program = Program::Etcd;
         answer.applied -= 1;
@@ -219,14 +221,16 @@ fn diagnose(endpoints: &mut [PolledEndpoint], id: u64, causes: &[Cause], service
     let verdict = Verdict::new(findings.collect(), service);
     change(endpoints, id, |answer| {
         answer.errors = verdict.errors();
-        answer.errors.retain(|error| quorum::is_own_error(error));
-        answer.health = Some(health::Report::new(&verdict, Vec::new()));
+        answer.errors.retain(health::Finding::is_fault);
+        answer.health = Some(crate::verdict::sanitize(health::Report::new(&verdict, Vec::new())));
     });
 }
 
 fn causes(report: &Report) -> Vec<(&str, &str)> {
     let findings = report.findings.iter();
-    findings.map(|found| (found.code, found.cause.as_deref().unwrap_or_default())).collect()
+    findings
+        .map(|found| (found.code, found.cause.as_ref().map_or("", |cause| cause.name())))
+        .collect()
 }
 
 #[test]
@@ -251,8 +255,9 @@ fn each_cause_is_named_once_and_only_a_fault_forbids_the_restart_of_another_memb
             });
             let report = report(&observed(endpoints));
             let named = report.findings.iter().filter(|found| found.cause.is_some());
-            let named: Vec<_> =
-                named.map(|found| (found.cause.as_deref(), &*found.remedy)).collect();
+            let named: Vec<_> = named
+                .map(|found| (found.cause.as_ref().map(|cause| cause.name()), &*found.remedy))
+                .collect();
             assert_eq!(named, [(Some(cause.name()), cause.next_step())]);
             let cluster = &report.clusters[0];
             let restart = quorum::Step::Restart(quorum::MemberId(B));
@@ -265,7 +270,7 @@ fn each_cause_is_named_once_and_only_a_fault_forbids_the_restart_of_another_memb
 
 #[test]
 fn a_cause_of_a_later_version_is_shown_as_text_and_counts_against_its_member() {
-    let found = health::ReportedFinding {
+    let found = health::FindingMessage {
         cause: "New\x1b[2J".to_owned(),
         level: "fatal".to_owned(),
         ..Default::default()
@@ -277,6 +282,15 @@ fn a_cause_of_a_later_version_is_shown_as_text_and_counts_against_its_member() {
     });
     let report = report(&observed(endpoints));
     assert_eq!(causes(&report), [("no_margin", ""), ("member_error", r"New\x1b[2J")]);
+}
+
+#[test]
+fn a_member_that_has_withdrawn_without_a_cause_of_its_own_is_not_said_to_have_a_bad_disk() {
+    let mut endpoints = healthy(&[A, B, C]);
+    diagnose(&mut endpoints, C, &[Cause::NoQuorum], Service::Isolated);
+    let report = report(&observed(endpoints));
+    let faults = report.clusters[0].members.iter().filter_map(|member| member.health.fault());
+    assert_eq!(Vec::from_iter(faults), [quorum::Fault::Withdrawn]);
 }
 
 #[test]
@@ -321,7 +335,7 @@ async fn a_process_that_is_frozen_is_distinguished_from_one_that_is_down() {
         let flags = connect::Flags { endpoints, ..Default::default() };
         let target = flags.resolve(&connect::Variables::default(), crate::DEFAULTS).unwrap();
         let timeout = std::time::Duration::from_secs(1);
-        let report = crate::observe(&connect::Session::new(target), timeout).await;
+        let report = crate::observe(&connect::Session::new(target), timeout).await.report;
         assert_eq!(report["findings"][0]["code"], "no_answer");
         assert_eq!(report["findings"][0]["cause"], silence.name(), "{report}");
     }

@@ -125,7 +125,8 @@ fn row(member: &Member, report: &Report) -> [String; 11] {
 /// The verdict on a member in a few words: the names of its causes, if it has any.
 pub(crate) fn health(member: &Member, report: &Report) -> String {
     let findings = report.findings.iter().filter(|found| found.member == Some(member.listed.id));
-    let mut words: Vec<String> = findings.filter_map(|found| found.cause.clone()).collect();
+    let mut words: Vec<String> =
+        findings.filter_map(|found| Some(found.cause.as_ref()?.name().to_owned())).collect();
     match member.health {
         Health::Healthy => words.insert(0, "healthy".to_owned()),
         Health::Unhealthy(reason) if words.is_empty() => words.push(reason.to_string()),

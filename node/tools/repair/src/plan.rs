@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use membership::{Member, MemberId, Version, is_started, newer};
-use quorum::{Fault, Health, Policy, Role, Step, UnhealthyReason, View};
+use quorum::{Fault, Finding, Health, Policy, Role, Step, UnhealthyReason, View};
 
 use crate::record::Record;
 
@@ -368,7 +368,7 @@ impl Answer {
     }
 
     fn fault(&self) -> Option<Fault> {
-        Fault::of(&self.errors, false)
+        Fault::of(&Finding::parse_all(&self.errors), false)
     }
 }
 
@@ -400,7 +400,7 @@ impl Observed {
     /// The errors of endpoints and members, to append to a reason.
     fn details(&self) -> String {
         let errors = self.answers.iter().flat_map(|answer| {
-            let own = answer.errors.iter().filter(|error| quorum::is_own_error(error));
+            let own = Finding::parse_all(&answer.errors).into_iter().filter(Finding::is_fault);
             own.map(|error| format!("{}: {error}", answer.endpoint))
         });
         self.failures.iter().cloned().chain(errors).map(|text| format!("; {text}")).collect()

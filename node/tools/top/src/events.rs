@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use explain::{Cause, ClusterFinding, Diagnosis, Severity};
 use serde_json::{Value, json};
 
 /// Older events are dropped.
@@ -11,18 +12,23 @@ const EVENTS_MAX: usize = 300;
 /// The same event at several members within this time is listed once.
 const TOGETHER_MS: u64 = 2000;
 
-/// The findings about verdicts, whose begin and end are among the events of the members.
-const VERDICT_CODES: [&str; 3] = ["member_error", "member_warning", "nothing_commits"];
+/// The member and the name of a finding's cause, or else its code.
+type Key = (String, String);
 
-/// The finding about a member that does not answer, and its causes.
-const SILENCES: [&str; 5] = ["member_unreachable", "Down", "Unreachable", "Unresponsive", "Frozen"];
+/// A finding that has begun and not ended.
+#[derive(Clone, Debug)]
+struct Open {
+    message: String,
+    /// It is about a member that does not answer.
+    is_silence: bool,
+}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Events {
     /// Time, text and member. A member returns its events with every report, and loses them at a restart.
     all: BTreeSet<(u64, String, String)>,
-    /// The findings of the last report by member and cause, with their messages; `None` before the first.
-    findings: Option<BTreeMap<(String, String), String>>,
+    /// The findings of the last report by member and cause; `None` before the first.
+    findings: Option<BTreeMap<Key, Open>>,
     leader: Option<String>,
 }
 
@@ -31,6 +37,7 @@ impl Events {
     pub(crate) fn update(
         &mut self,
         report: &Value,
+        found: &[ClusterFinding],
         names: &BTreeMap<String, String>,
         unix_ms: u64,
     ) {
@@ -53,10 +60,13 @@ impl Events {
         }
 
         let mut findings = BTreeMap::new();
-        for finding in list(&report["findings"]).iter().filter(|finding| is_event(finding)) {
-            let cause = finding["cause"].as_str().unwrap_or(text(&finding["code"]));
-            let key = (name(&finding["member"]), cause.to_owned());
-            findings.entry(key).or_insert(text(&finding["message"]).to_owned());
+        for finding in found.iter().filter(|finding| is_event(finding)) {
+            let member = finding.member.map(|id| name(&format!("{id:x}").into()));
+            let cause = finding.cause.as_ref().map_or(finding.code, Diagnosis::name);
+            let is_silence = matches!(finding.cause, Some(Diagnosis::Silent(_)))
+                || cause == "member_unreachable";
+            let open = Open { message: finding.message.clone(), is_silence };
+            findings.entry((member.unwrap_or_default(), cause.to_owned())).or_insert(open);
         }
         self.compare(findings, cluster.is_object(), unix_ms);
         while self.all.len() > EVENTS_MAX {
@@ -64,22 +74,17 @@ impl Events {
         }
     }
 
-    fn compare(
-        &mut self,
-        mut findings: BTreeMap<(String, String), String>,
-        is_complete: bool,
-        unix_ms: u64,
-    ) {
+    fn compare(&mut self, mut findings: BTreeMap<Key, Open>, is_complete: bool, unix_ms: u64) {
         // The findings of the first report have begun at an unknown time.
         let old = self.findings.take().unwrap_or_else(|| findings.clone());
-        for (key, message) in findings.iter().filter(|(key, _)| !old.contains_key(key)) {
-            self.all.insert((unix_ms, message.clone(), key.0.clone()));
+        for (key, open) in findings.iter().filter(|(key, _)| !old.contains_key(key)) {
+            self.all.insert((unix_ms, open.message.clone(), key.0.clone()));
         }
-        for (key, message) in old {
+        for (key, open) in old {
             if !is_complete {
                 // Without any answer, nothing is known to have ended.
-                findings.entry(key).or_insert(message);
-            } else if !findings.contains_key(&key) && !is_replaced(&key, &findings) {
+                findings.entry(key).or_insert(open);
+            } else if !findings.contains_key(&key) && !is_replaced(&key, &open, &findings) {
                 self.all.insert((unix_ms, format!("{} has ended", key.1), key.0));
             }
         }
@@ -106,15 +111,16 @@ impl Events {
 }
 
 /// Whether a member is still silent, and only the cause has another name.
-fn is_replaced(key: &(String, String), findings: &BTreeMap<(String, String), String>) -> bool {
-    let is_silence = |cause: &String| SILENCES.contains(&cause.as_str());
-    is_silence(&key.1) && findings.keys().any(|other| other.0 == key.0 && is_silence(&other.1))
+fn is_replaced(key: &Key, open: &Open, findings: &BTreeMap<Key, Open>) -> bool {
+    open.is_silence && findings.iter().any(|(other, open)| other.0 == key.0 && open.is_silence)
 }
 
-fn is_event(finding: &Value) -> bool {
+/// The begin and the end of a cause in a verdict are among the events of the members. `explain`
+/// finds a lost quorum by itself, also that of etcd.
+fn is_event(finding: &ClusterFinding) -> bool {
     let is_verdict =
-        VERDICT_CODES.contains(&text(&finding["code"])) && finding["cause"].is_string();
-    finding["severity"] != "note" && !is_verdict
+        matches!(finding.cause, Some(Diagnosis::Reported(cause, _)) if cause != Cause::NoQuorum);
+    finding.severity != Severity::Note && !is_verdict
 }
 
 /// The elements of an array; none for another value.
@@ -129,14 +135,16 @@ pub(crate) fn text(value: &Value) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use explain::Silence;
+
     use super::*;
 
     /// The lines of the events after these reports, which are ten seconds apart; the oldest first.
-    fn lines(reports: &[Value]) -> Vec<String> {
+    fn lines(reports: &[(Value, Option<ClusterFinding>)]) -> Vec<String> {
         let names = [("a", "m1"), ("b", "m2")].map(|(id, name)| (id.to_owned(), name.to_owned()));
         let mut events = Events::default();
-        for (number, report) in (1..).zip(reports) {
-            events.update(report, &names.clone().into(), 10_000 * number);
+        for (number, (report, finding)) in (1..).zip(reports) {
+            events.update(report, finding.as_slice(), &names.clone().into(), 10_000 * number);
         }
         let line = |event: &Value| {
             let members: Vec<&str> = list(&event["members"]).iter().map(text).collect();
@@ -149,19 +157,40 @@ mod tests {
     fn an_event_of_several_members_is_listed_once_and_outlasts_them() {
         let member = |id, time| json!({"id": id, "answer": {"events": [{"unix_ms": time, "text": "the leader is m2"}]}});
         let report = json!({"clusters": [{"members": [member("a", 500), member("b", 510)]}]});
-        assert_eq!(lines(&[report.clone(), report, json!({})]), ["500 m1,m2: the leader is m2"]);
+        let reports = [report.clone(), report, json!({})].map(|report| (report, None));
+        assert_eq!(lines(&reports), ["500 m1,m2: the leader is m2"]);
+    }
+
+    fn finding(cause: Diagnosis, message: &str) -> Option<ClusterFinding> {
+        Some(ClusterFinding {
+            severity: Severity::Warning,
+            code: "member_error",
+            cause: Some(cause),
+            member: Some(0xa),
+            message: message.to_owned(),
+            remedy: String::new(),
+        })
+    }
+
+    #[test]
+    fn a_cause_in_a_verdict_is_left_to_the_events_of_its_member() {
+        let after = |cause: Cause| {
+            let reported = finding(Diagnosis::Reported(cause, cause.name().to_owned()), "seen");
+            lines(&[None, reported].map(|finding| (json!({"clusters": [{}]}), finding)))
+        };
+        assert_eq!(after(Cause::DiskHangs), [""; 0]);
+        assert_eq!(after(Cause::NoQuorum), ["20000 m1: seen"]);
     }
 
     #[test]
     fn the_outage_of_a_member_of_etcd_follows_from_the_reports() {
-        let frozen = json!([{"member": "a", "cause": "Frozen", "message": "no answer"}]);
-        let down = json!([{"member": "a", "cause": "Down", "message": "refused"}]);
+        let led_by = |leader| json!({"clusters": [{"leader": leader}]});
         let reports = [
-            json!({"clusters": [{"leader": "a"}]}),
-            json!({"clusters": [{"leader": "b"}], "findings": frozen}),
-            json!({"clusters": [{"leader": "b"}], "findings": down}),
-            json!({"clusters": []}),
-            json!({"clusters": [{"leader": "b"}]}),
+            (led_by("a"), None),
+            (led_by("b"), finding(Diagnosis::Silent(Silence::Frozen), "no answer")),
+            (led_by("b"), finding(Diagnosis::Silent(Silence::Down), "refused")),
+            (json!({"clusters": []}), None),
+            (led_by("b"), None),
         ];
         let expected = [
             "20000 m1: no answer",

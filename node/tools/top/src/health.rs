@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use connect::Session;
+use explain::Observation;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -16,7 +17,7 @@ const FIRST_SPAN: Duration = Duration::from_millis(500);
 
 /// What has been observed so far.
 #[derive(Clone, Debug, Default)]
-pub struct Health {
+pub struct HealthHistory {
     /// Of [`explain::observe`].
     report: Value,
     /// By ID, from the last report that had a member list.
@@ -46,7 +47,7 @@ impl Readings {
     }
 }
 
-impl Health {
+impl HealthHistory {
     /// Takes a report and readings; the first time two of those, since rates need a span of time.
     pub(crate) async fn refresh(&mut self, session: &Session) {
         let timeout = session.target.dial_timeout;
@@ -67,13 +68,13 @@ impl Health {
     }
 
     /// Sets the result of [`explain::observe`].
-    pub fn set_report(&mut self, report: Value) {
+    pub fn set_report(&mut self, Observation { report, findings }: Observation) {
         let members = list(&report["clusters"][0]["members"]);
         if !members.is_empty() {
             self.names =
                 members.iter().map(|member| (text(&member["id"]).into(), name(member))).collect();
         }
-        self.events.update(&report, &self.names, unix_ms());
+        self.events.update(&report, &findings, &self.names, unix_ms());
         self.report = report;
     }
 

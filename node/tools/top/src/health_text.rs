@@ -7,7 +7,7 @@ use usage::text::printable;
 
 use crate::events::{list, text};
 
-/// `health` is the result of [`crate::Health::to_json`]. `is_live` limits the findings to `rows` too.
+/// `health` is the result of [`crate::HealthHistory::to_json`]. `is_live` limits the findings to `rows` too.
 pub(crate) fn render(health: &Value, unix_ms: u64, rows: usize, is_live: bool) -> String {
     let mut out = String::new();
     let members = list(&health["members"]);

@@ -7,7 +7,7 @@
 //!   all members ─────▶ `explain`, and activity from metrics ─▶ Health ┘
 //! ```
 //!
-//! The console uses the same [`observe`] and [`Health`]. The crate changes nothing.
+//! The console uses the same [`observe`] and [`HealthHistory`]. The crate changes nothing.
 #![forbid(unsafe_code)]
 
 mod activity;
@@ -32,7 +32,7 @@ use serde_json::Value;
 use usage::Order;
 
 pub use activity::Activity;
-pub use health::{Health, Readings, unix_ms};
+pub use health::{HealthHistory, Readings, unix_ms};
 pub use members::{Observed, observe};
 pub use scan::ranges as scan_ranges;
 
@@ -120,7 +120,7 @@ async fn run(flags: &Flags, session: Session) -> Result<()> {
         observed => observed,
     };
     // The health comes first, since the usage is late or missing during an outage.
-    let mut health = Health::default();
+    let mut health = HealthHistory::default();
     health.refresh(&session).await;
     let health = health.to_json();
     // If no member was reached at all, the error says enough.

@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use usage::Order;
 
-use crate::health::{Health, unix_ms};
+use crate::health::{HealthHistory, unix_ms};
 use crate::members::{Observed, observe};
 use crate::{Flags, health_text, text};
 
@@ -67,7 +67,7 @@ pub(crate) async fn show(session: &Session, flags: &Flags, first: Observed) -> R
     });
     let mut updates = std::pin::pin!(updates);
     // Separate, since the usage is late or missing during an outage.
-    let healths = futures::stream::unfold(Health::default(), async |mut health| {
+    let healths = futures::stream::unfold(HealthHistory::default(), async |mut health| {
         if !health.report().is_null() {
             tokio::time::sleep(REFRESH).await;
         }

@@ -473,7 +473,7 @@ impl SafetyCheck<'_> {
                     why != Why::VolumeGrows || down || self.membership.is_some(),
                     "without a quorum, no running member is stopped for its volume",
                 )?;
-                let is_damaged = matches!(&object.probe, Probe::Answered(a) if a.errors.iter().any(|error| error.starts_with("Damaged:")));
+                let is_damaged = matches!(&object.probe, Probe::Answered(a) if a.errors.iter().any(|error| error.cause == quorum::Cause::Damaged));
                 require(down || !is_damaged, "a member that reports damage is not restarted")?;
                 if !self.is_healthy_voter(object) {
                     require(

@@ -13,7 +13,7 @@ mod volumes;
 
 use std::time::Duration;
 
-use quorum::{Fault, Member, MemberId, Role, Step, Verdict, View, check_step, need};
+use quorum::{Cause, Fault, Member, MemberId, Role, Step, Verdict, View, check_step, need};
 
 use crate::{
     Answer, Broken, ClusterMember, KeptVolume, MemberObject, Membership, Observed, Operation,
@@ -289,12 +289,15 @@ pub(crate) fn fault(object: &MemberObject) -> Option<Fault> {
 
 /// It reports a damaged database, also after another fault.
 pub(crate) fn is_damaged(object: &MemberObject) -> bool {
-    let mut errors = answer(object).into_iter().flat_map(|answer| answer.errors.chunks(1));
-    errors.any(|error| Fault::of(error, false) == Some(Fault::Damaged))
+    let mut errors = answer(object).into_iter().flat_map(|answer| &answer.errors);
+    errors.any(|error| error.cause == Cause::Damaged)
 }
 
 pub(crate) fn has_disk_fault(object: &MemberObject) -> bool {
-    matches!(fault(object), Some(Fault::Disk | Fault::SlowDisk))
+    matches!(
+        fault(object),
+        Some(Fault::Reported(Cause::DiskHangs | Cause::DiskFails | Cause::DiskSlow))
+    )
 }
 
 pub(crate) fn pod(object: &MemberObject) -> Option<&PodFacts> {

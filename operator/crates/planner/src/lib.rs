@@ -86,7 +86,7 @@ pub use plan::{Plan, plan};
 pub use policy::Policy;
 pub use probe::{Answer, ClusterId, Probe, Version};
 pub use progress::{EtcdSummary, MigrationPhase, Progress};
-pub use quorum::{MemberId, Role};
+pub use quorum::{Cause, Finding, MemberId, Role};
 pub use summary::{MemberSummary, Phase, Quorum, Summary};
 pub use waiting::{
     BlockedChange, Broken, ExistingData, Part, RecoveryRefused, Survivor, VersionRefused, WaitingOn,

@@ -5,6 +5,8 @@
 
 use std::fmt::Write as _;
 
+use quorum::Finding;
+
 use crate::facts::{answer, has_disk_fault, is_terminating};
 use crate::waiting::{Span, release};
 use crate::{
@@ -27,10 +29,10 @@ impl WaitingOn {
             }
             WaitingOn::MemberUnhealthy { member } => found(member)
                 .and_then(answer)
-                .map(|answer| format!("{self}: {}", answer.errors.join(". "))),
+                .map(|answer| format!("{self}: {}", Finding::join(&answer.errors))),
             WaitingOn::MemberWarning { member } => found(member)
                 .and_then(answer)
-                .map(|answer| format!("{self}: {}", answer.warnings.join(". "))),
+                .map(|answer| format!("{self}: {}", Finding::join(&answer.warnings))),
             WaitingOn::NothingCommits => Some(nothing_commits(observed)),
             // A process that hangs on its disk keeps its Pod as a lost node does.
             WaitingOn::ReplacementDue { member, why: Replace::NodeSilent, .. }
@@ -174,7 +176,7 @@ fn disk_failing(object: &MemberObject, observed: &Observed) -> Option<String> {
     if let Some(node) = node(object) {
         let _ = write!(text, " on node {node}");
     }
-    let _ = write!(text, ": {}", answer(object)?.errors.join(". "));
+    let _ = write!(text, ": {}", Finding::join(&answer(object)?.errors));
     // Without a quorum the member cannot be replaced, and its data may be needed.
     if observed.membership.is_some() && !object.deletion_requested {
         let _ = write!(

@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Formatter};
 
-use quorum::MemberId;
+use quorum::{Finding, MemberId};
 
 /// The result of probing a member.
 ///
@@ -42,11 +42,11 @@ pub struct Answer {
     pub raft_index: u64,
     pub applied_index: u64,
     /// The errors of its status that are about itself, such as a disk that hangs.
-    pub errors: Vec<String>,
+    pub errors: Vec<Finding>,
     /// Its error while entries wait for a commit, although there is a leader.
-    pub commit_stall: Option<String>,
+    pub commit_stall: Option<Box<Finding>>,
     /// Its findings that are no errors, such as a throttled CPU. No decision depends on them.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Finding>,
     /// Quorate's version, from the Pod's label: members report only etcd's version.
     pub version: Option<Version>,
     /// In bytes.

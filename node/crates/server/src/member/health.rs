@@ -18,13 +18,13 @@ impl Member {
 
     /// The errors of `Status` that etcd does not have. With `tests_disks` it first writes its log
     /// and its database, so that an idle member notices a disk that hangs.
-    pub async fn own_errors(&self, tests_disks: bool) -> Vec<String> {
+    pub async fn own_errors(&self, tests_disks: bool) -> Vec<Finding> {
         let disks = if tests_disks { self.disks.test().await } else { self.disks.findings() };
         if self.lifecycle.is_published() {
             self.verdict_with(disks).errors()
         } else {
             // A member that starts is behind without any fault.
-            disks.iter().map(Finding::to_string).collect()
+            disks
         }
     }
 

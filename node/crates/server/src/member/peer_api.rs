@@ -134,7 +134,7 @@ impl PeerApi for MemberApi {
         let found = self.get();
         Box::pin(async move {
             let (member, _) = found?;
-            Ok(member.own_errors(true).await)
+            Ok(member.own_errors(true).await.iter().map(ToString::to_string).collect())
         })
     }
 

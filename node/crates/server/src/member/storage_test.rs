@@ -132,7 +132,7 @@ impl Member {
         let disks = async move {
             let errors = match own {
                 Some((_, known)) if Fault::of(&known, false).is_some() => known,
-                Some((disks, _)) => disks.test().await.iter().map(ToString::to_string).collect(),
+                Some((disks, _)) => disks.test().await,
                 None => peer_disks.await,
             };
             Fault::of(&errors, false).map_or(Ok(()), Err)

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use health::Finding;
 use raftpb::MemberId;
 
 use crate::peers::Peers;
@@ -15,18 +16,18 @@ const READS: u32 = 2;
 const READ_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 impl Peers {
-    /// Lets a member test its disks, and returns its errors. There are none from etcd and from
-    /// earlier versions of Quorate, which have no such request, and none without a response.
+    /// Lets a member test its disks, and returns its errors. There are none from etcd, which has
+    /// no such request, and none without a response.
     pub(crate) fn test_disks(
         &self,
         id: MemberId,
         within: Duration,
-    ) -> impl Future<Output = Vec<String>> + use<> {
+    ) -> impl Future<Output = Vec<Finding>> + use<> {
         let urls = self.urls(id);
         let peer_client = self.peer_client.within(within);
         async move {
             match tokio::time::timeout(within, peer_client.test_disks(&urls)).await {
-                Ok(Ok(errors)) => errors,
+                Ok(Ok(errors)) => Finding::parse_all(&errors),
                 Ok(Err(_)) | Err(_) => Vec::new(),
             }
         }

@@ -1,5 +1,7 @@
 //! Whether a failed member may be replaced, and the evidence that it will not recover by itself.
 
+use quorum::Cause;
+
 use super::{Facts, PREPARING_MAX_MS, answer, is_damaged, pod};
 use crate::{MemberObject, Pending, Pod, PodPhase, Replace, Volume, VolumePhase};
 
@@ -198,6 +200,7 @@ impl<'a> Facts<'a> {
 
 /// It reports that its hash differs from that of a majority.
 pub(super) fn reports_difference(object: &MemberObject) -> bool {
-    answer(object)
-        .is_some_and(|answer| answer.errors.iter().any(|error| error.contains(DIFFERENCE)))
+    let mut errors = answer(object).into_iter().flat_map(|answer| &answer.errors);
+    // Members of 0.2.0 report it as `Damaged`, so that only the text shows it.
+    errors.any(|error| error.cause == Cause::Diverged || error.text.contains(DIFFERENCE))
 }

@@ -1,8 +1,8 @@
 //! What the operator shows and does when members report faults or warnings.
 
 use planner::{
-    Action, Answer, Budget, ConditionKind, Observed, Phase, Plan, Pod, PodFacts, PodPhase, Probe,
-    Truth, WaitingOn, check, plan,
+    Action, Answer, Budget, ConditionKind, Finding, Observed, Phase, Plan, Pod, PodFacts, PodPhase,
+    Probe, Truth, WaitingOn, check, plan,
 };
 
 use crate::world::{MINUTE, World};
@@ -30,7 +30,7 @@ fn pod(observed: &mut Observed, number: usize) -> &mut PodFacts {
 fn report(observed: &mut Observed, number: usize, error: &str) {
     let since_ms = observed.now_ms - MINUTE;
     let answer = answer(observed, number);
-    answer.errors.push(error.to_owned());
+    answer.errors.extend(Finding::parse(error));
     answer.good_since_ms = None;
     answer.bad_since_ms = Some(since_ms);
     pod(observed, number).phase = PodPhase::Running { ready: false };
@@ -100,7 +100,9 @@ fn the_last_member_that_runs_is_not_blamed_for_being_cut_off() {
 #[test]
 fn a_warning_is_shown_and_holds_up_nothing() {
     let mut observed = World::healthy(3).observe();
-    answer(&mut observed, 1).warnings.push("CpuThrottled: for 40 %; raise the limit".to_owned());
+    answer(&mut observed, 1)
+        .warnings
+        .extend(Finding::parse("CpuThrottled: for 40 %; raise the limit"));
     let plan = checked_plan(&observed);
     assert_eq!(plan.summary.phase, Phase::Ready);
     let messages: Vec<_> = plan.waiting.iter().map(|wait| wait.message(&observed)).collect();
@@ -114,7 +116,7 @@ fn an_outage_of_the_storage_is_no_lack_of_a_leader() {
     let mut observed = World::healthy(3).observe();
     outdate(&mut observed);
     observed.membership = None;
-    answer(&mut observed, 0).commit_stall = Some(STALL.to_owned());
+    answer(&mut observed, 0).commit_stall = Finding::parse(STALL).map(Box::new);
     let no_eviction = Action::UpdateBudget { min_available: Some(3) };
     assert_eq!(checked_plan(&observed).action, Some(no_eviction));
     observed.budget = Budget::Present(3);
@@ -123,7 +125,7 @@ fn an_outage_of_the_storage_is_no_lack_of_a_leader() {
     assert_eq!((status, reason), (Truth::False, "NothingCommits"));
     assert!(message.ends_with(STALL), "{message}");
 
-    // As members of earlier versions report it.
+    // Before the leader reports it.
     answer(&mut observed, 0).commit_stall = None;
     report(&mut observed, 1, HANGS);
     report(&mut observed, 2, HANGS);
@@ -140,7 +142,7 @@ fn nothing_restarts_while_the_leader_reports_that_nothing_commits() {
     let mut observed = World::healthy(3).observe();
     outdate(&mut observed);
     assert!(checked_plan(&observed).action.is_some());
-    answer(&mut observed, 0).commit_stall = Some(STALL.to_owned());
+    answer(&mut observed, 0).commit_stall = Finding::parse(STALL).map(Box::new);
     let plan = checked_plan(&observed);
     assert_eq!((&plan.action, reasons(&plan)), (&None, vec!["NothingCommits"]));
 }
@@ -197,7 +199,7 @@ fn a_damaged_voter_is_not_restarted_for_a_revision() {
     outdate(&mut observed);
     report(&mut observed, 2, HANGS);
     assert!(checked_plan(&observed).action.is_some(), "a restart may help a disk");
-    answer(&mut observed, 2).errors.push(DAMAGED.to_owned());
+    answer(&mut observed, 2).errors.extend(Finding::parse(DAMAGED));
     assert_eq!(checked_plan(&observed).action, None);
 }
 
@@ -227,7 +229,7 @@ fn a_member_whose_hash_differs_is_replaced_only_on_request() {
     ending.members[2].probe = Probe::Silent { since_ms, failed_since_ms: since_ms };
     pod(&mut ending, 2).phase = PodPhase::CrashLooping { restarts: 3 };
     pod(&mut ending, 2).problem = Some(format!("exit code 1: a2 {text}"));
-    // `Damaged` is the cause of earlier versions.
+    // `Damaged` is the cause that 0.2.0 reports.
     for mut observed in [reporting("Diverged"), reporting("Damaged"), ending] {
         observed.now_ms += 60 * MINUTE;
         let plan = checked_plan(&observed);

@@ -722,9 +722,9 @@ impl World {
                 (None, good_or_bad) => Probe::Answered(Answer {
                     id: id(number),
                     cluster_id: self.cluster_id,
-                    errors: Vec::from_iter(
-                        member.sickness.map(|_| "its disk does not answer".to_owned()),
-                    ),
+                    errors: Vec::from_iter(member.sickness.and_then(|_| {
+                        planner::Finding::parse("DiskHangs: its disk does not answer")
+                    })),
                     commit_stall: None,
                     warnings: Vec::new(),
                     good_since_ms: (good_or_bad == ProbeResult::Good).then_some(member.since),
