@@ -80,13 +80,13 @@ pub(crate) fn result(pod: &Pod) -> Option<Result<String, String>> {
                 .to_owned())
         }
         (1, None) => Err(text),
+        (2, None) => Err(format!(
+            "{PROGRAM} rejects its arguments; check the settings of the store, and that the image \
+             has version 0.2.0 or later: {}",
+            text.trim()
+        )),
         (code, None) => Err(format!("exit code {code}: {}", text.trim())),
     })
-}
-
-/// Whether an error of [`result`] means that the program is too old for its arguments.
-pub(crate) fn is_usage_error(error: &str) -> bool {
-    error.starts_with("exit code 2:")
 }
 
 /// Queries a running command.
