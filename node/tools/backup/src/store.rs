@@ -76,13 +76,13 @@ pub(crate) struct Flags {
     #[arg(long)]
     store: String,
     /// The URL of the store, if it is not the public one of Amazon, Azure or Google [default for S3: $AWS_ENDPOINT_URL_S3 or $AWS_ENDPOINT_URL]
-    #[arg(long, visible_alias = "s3-endpoint", value_name = "URL")]
+    #[arg(long, value_name = "URL")]
     store_endpoint: Option<String>,
     /// Additional certificate authorities for the store
-    #[arg(long, visible_alias = "s3-ca-file", value_name = "FILE")]
+    #[arg(long, value_name = "FILE")]
     store_ca_file: Option<PathBuf>,
     /// How often a failed request is repeated
-    #[arg(long, visible_alias = "s3-retries", value_name = "COUNT", default_value_t = 10)]
+    #[arg(long, value_name = "COUNT", default_value_t = 10)]
     store_retries: usize,
     /// The region of the bucket [default: $AWS_REGION or us-east-1]; credentials are read from the AWS_* variables
     #[arg(long, value_name = "NAME")]

@@ -92,10 +92,7 @@ fn long_name(variable: &str) -> Option<String> {
 }
 
 fn find<'a>(command: &'a Command, long: &str) -> Option<&'a Arg> {
-    command.get_arguments().find(|flag| {
-        let mut names = flag.get_all_aliases().into_iter().flatten().chain(flag.get_long());
-        names.any(|name| name == long)
-    })
+    command.get_arguments().find(|flag| flag.get_long() == Some(long))
 }
 
 fn argument(

@@ -99,6 +99,6 @@ mod tests {
             json!([["/data", "data"], ["/etc/quorate/store", "own-ca"], ["/token", "of-backup"]])
         );
         assert_eq!((volumes.len(), &spec["containers"][0]), (4, &member));
-        assert!(init["args"].to_string().contains("--s3-endpoint=https://store:9000"));
+        assert!(init["args"].to_string().contains("--store-endpoint=https://store:9000"));
     }
 }

@@ -43,14 +43,13 @@ impl Command {
         }
     }
 
-    /// With the flags that the images of all versions have.
     fn use_s3(&mut self, s3: &Bucket) {
-        self.optional_flag("s3-endpoint", s3.endpoint_url());
+        self.optional_flag("store-endpoint", s3.endpoint_url());
         self.optional_flag("s3-region", s3.region.as_ref());
         // The certificate of Amazon S3 does not cover a host name with more dots.
         let needs_path = s3.endpoint.is_some() || s3.bucket.contains('.');
         self.switch("s3-path-style", s3.path_style.unwrap_or(needs_path));
-        // A variable, because the flag of older images takes no value.
+        // A variable, because the flag of 0.2.0 takes no value.
         if s3.path_style == Some(false) {
             self.env.push(EnvVar {
                 name: "QUORATE_BACKUP_S3_PATH_STYLE".to_owned(),
@@ -58,7 +57,7 @@ impl Command {
                 value_from: None,
             });
         }
-        self.use_authority("s3-ca-file", s3.ca_secret_name.as_deref());
+        self.use_authority("store-ca-file", s3.ca_secret_name.as_deref());
         if let Some(secret) = &s3.credentials_secret_name {
             let entry = |name, optional| secret_variable(name, secret, name, optional);
             self.env.extend([

@@ -236,7 +236,7 @@ fn a_late_upload_does_not_replace_the_snapshot_of_the_next_attempt() {
     assert!(log.any(|line| line.unwrap().contains("uploading")));
 
     tool.data.put("a", "1");
-    let direct = format!("--s3-endpoint={}", tool.s3.direct_url);
+    let direct = format!("--store-endpoint={}", tool.s3.direct_url);
     let manifest = outcome(tool.command("save").args(["--name=one", &direct])).unwrap();
     tool.s3.inject(Fault::None);
     assert!(late.wait().unwrap().success());
@@ -318,7 +318,7 @@ fn a_web_identity_with_the_documented_permissions_replaces_the_credentials() {
     let line = lines.next().expect("moto has started").unwrap();
     let (port, role) = line.split_once(' ').unwrap();
     tool.s3.url = format!("https://127.0.0.1:{port}");
-    tool.flags = vec![format!("--s3-ca-file={}", tool.s3.authority.cert())];
+    tool.flags = vec![format!("--store-ca-file={}", tool.s3.authority.cert())];
     tool.data.put("a", "1");
     assert_contains(&tool.save("one").unwrap_err(), "InvalidAccessKeyId");
 

@@ -43,7 +43,7 @@ fn backups_follow_the_rules_of_object_lock_and_of_google() {
             return;
         };
         tool.s3.front.imitate(provider);
-        tool.flags = vec!["--s3-retries=10".to_owned()];
+        tool.flags = vec!["--store-retries=10".to_owned()];
         tool.save("small").unwrap();
         // Two parts.
         tool.data.fill(17);
@@ -193,7 +193,7 @@ fn a_wrong_setting_of_the_store_is_named() {
     fs::write(secret.join("backup.key"), "k".repeat(32)).unwrap();
     let url = tool.s3.url.clone();
     let secret = secret.display();
-    let endpoint = |url: &str| format!("--s3-endpoint={url}");
+    let endpoint = |url: &str| format!("--store-endpoint={url}");
     for (flag, expected) in [
         (endpoint(&url.replace("http:", "https:")), "store.s3.endpoint with http://"),
         (endpoint(&secure.url.replace("https:", "http:")), "store.s3.endpoint with https://"),
@@ -204,12 +204,12 @@ fn a_wrong_setting_of_the_store_is_named() {
             r#"store.encryptionSecretName needs an entry named "key", found ["backup.key"]"#,
         ),
         (
-            format!("--s3-ca-file={secret}/ca.crt"),
+            format!("--store-ca-file={secret}/ca.crt"),
             r#"store.s3.caSecretName needs an entry named "ca.crt""#,
         ),
-        (format!("--s3-ca-file={secret}/backup.key"), "has no certificate"),
+        (format!("--store-ca-file={secret}/backup.key"), "has no certificate"),
     ] {
-        tool.flags = vec![flag, "--s3-retries=0".to_owned()];
+        tool.flags = vec![flag, "--store-retries=0".to_owned()];
         assert_contains(&tool.save("two").unwrap_err(), expected);
         tool.assert_rejected(&manifest, &[], expected);
         tool.assert_rejected(&manifest, &["--latest"], expected);

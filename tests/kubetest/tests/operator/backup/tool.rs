@@ -67,14 +67,20 @@ impl Tool {
         let mut command = Command::new(testkit::quorate().with_file_name("quorate-backup"));
         command.env_clear().envs(CREDENTIALS).env("TMPDIR", self.s3.dir());
         command.envs(self.variables.iter().cloned());
-        command.args([name, "--store", &format!("s3://{BUCKET}"), "--s3-endpoint", &self.s3.url]);
+        command.args([
+            name,
+            "--store",
+            &format!("s3://{BUCKET}"),
+            "--store-endpoint",
+            &self.s3.url,
+        ]);
         command
             .arg(if self.s3.url.ends_with(DOMAIN) {
                 "--s3-path-style=false"
             } else {
                 "--s3-path-style"
             })
-            .arg("--s3-retries=2")
+            .arg("--store-retries=2")
             .args(&self.flags);
         if name != "restore" && name != "check" {
             command.arg("--directory=d");
