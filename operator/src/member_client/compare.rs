@@ -119,19 +119,15 @@ fn verdict(agreement: Agreement, members: &[Reached]) -> Result<Option<String>, 
     match agreement {
         Agreement::Equal { .. } => Ok(None),
         Agreement::Differ(difference) => Ok(Some(difference.message(name))),
-        Agreement::Unknown(doubts) => {
-            // A learner of an earlier release returns no hash, and is compared after its promotion.
-            let is_learner = |doubt: &Doubt| matches!(doubt, Doubt::Unanswered(why) if why.contains("not supported for learner"));
-            match doubts.iter().find(|(_, doubt)| !is_learner(doubt)) {
-                Some((id, doubt @ Doubt::LeasesAtRisk { .. })) => Err(format!(
-                    "{} {doubt}; give it memory for its database, or compact and defragment it, or \
-                     accept the risk with spec.migration.allowLeaseExpiry",
-                    name(*id)
-                )),
-                Some((id, doubt)) => Err(format!("{} {doubt}", name(*id))),
-                None => Ok(None),
-            }
-        }
+        Agreement::Unknown(doubts) => Err(match doubts.first() {
+            Some((id, doubt @ Doubt::LeasesAtRisk { .. })) => format!(
+                "{} {doubt}; give it memory for its database, or compact and defragment it, or \
+                 accept the risk with spec.migration.allowLeaseExpiry",
+                name(*id)
+            ),
+            Some((id, doubt)) => format!("{} {doubt}", name(*id)),
+            None => "the members could not be compared".to_owned(),
+        }),
     }
 }
 
@@ -293,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_proof_is_a_difference_and_only_a_learner_may_stay_unknown() {
+    fn only_a_proof_is_a_difference_and_no_member_may_stay_unknown() {
         let of = |agreement| verdict(agreement, &[member(1), member(2)]);
         let unanswered =
             |why: &str| Agreement::Unknown(vec![(MemberId(2), Doubt::Unanswered(why.to_owned()))]);
@@ -304,6 +300,7 @@ mod tests {
         let at_risk = Doubt::LeasesAtRisk { stall: LAG_WAIT_MAX, ttl: LAG_WAIT_MAX };
         let error = of(Agreement::Unknown(vec![(MemberId(2), at_risk)])).unwrap_err();
         assert!(error.ends_with("spec.migration.allowLeaseExpiry"), "{error}");
-        assert_eq!(of(unanswered("hash: etcdserver: rpc not supported for learner")), Ok(None));
+        let learner = of(unanswered("hash: etcdserver: rpc not supported for learner"));
+        assert!(learner.unwrap_err().ends_with("not supported for learner"));
     }
 }

@@ -8,7 +8,7 @@ use crd::{Image, PullPolicy};
 /// The name under which `make images` builds the image. No DNS resolves `.invalid`.
 pub const LOCAL_REPOSITORY: &str = "unpublished.invalid/quorate/quorate";
 
-/// The name under which nodes have the versions before 0.3. It is not the project's, and it remains
+/// The name under which nodes have version 0.2. It is not the project's, and it remains
 /// in the flags of operators that were upgraded with their former values.
 const FORMER_REPOSITORY: &str = "ghcr.io/quorate/quorate";
 
@@ -17,7 +17,7 @@ pub(crate) fn image_name(image: &Image, version: &str, default: &str) -> String 
     let repository = match &image.repository {
         Some(repository) => repository.as_str(),
         None if !is_local(default) => default,
-        None if has_former_name(version) => FORMER_REPOSITORY,
+        None if version.starts_with("0.2.") => FORMER_REPOSITORY,
         None => LOCAL_REPOSITORY,
     };
     let tag = image.tag.as_deref().unwrap_or(version);
@@ -47,10 +47,6 @@ fn is_local(repository: &str) -> bool {
     [LOCAL_REPOSITORY, FORMER_REPOSITORY].contains(&repository)
 }
 
-fn has_former_name(version: &str) -> bool {
-    ["0.1.", "0.2."].iter().any(|series| version.starts_with(series))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -64,7 +60,7 @@ mod tests {
             (None, FORMER_REPOSITORY, "0.3.0", LOCAL_REPOSITORY, false),
             // A member that restarts after the upgrade of the operator finds its image.
             (None, LOCAL_REPOSITORY, "0.2.0", FORMER_REPOSITORY, false),
-            (None, FORMER_REPOSITORY, "0.1.0", FORMER_REPOSITORY, false),
+            (None, FORMER_REPOSITORY, "0.2.0", FORMER_REPOSITORY, false),
             (Some(LOCAL_REPOSITORY), own, "0.3.0", LOCAL_REPOSITORY, false),
             (None, own, "0.2.0", own, true),
             (Some(own), LOCAL_REPOSITORY, "0.2.0", own, true),

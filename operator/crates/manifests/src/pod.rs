@@ -544,8 +544,7 @@ fn options(options: &Options) -> Vec<String> {
         ("quota-backend-bytes", bytes(&options.quota_backend_bytes)),
         ("auto-compaction-mode", compaction.map(|compaction| compaction.mode.as_flag().to_owned())),
         ("auto-compaction-retention", compaction.map(|compaction| compaction.retention.0.clone())),
-        // Only the value that is not the default, because older images lack the flag.
-        ("auto-defrag", (options.auto_defrag == Some(false)).then(|| "false".to_owned())),
+        ("auto-defrag", options.auto_defrag.map(|is_on| is_on.to_string())),
         ("snapshot-count", number(options.snapshot_count)),
         ("heartbeat-interval", ms(&options.heartbeat_interval)),
         ("election-timeout", ms(&options.election_timeout)),

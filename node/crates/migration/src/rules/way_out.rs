@@ -110,7 +110,7 @@ fn flags(status: &Status, series: Version, findings: &mut Findings) {
             Code::FlagsUnseen,
             member,
             "the settings cannot be checked: /debug/vars does not show them",
-            "if the member runs an earlier release of Quorate, upgrade it first, since its log can have entries at which etcd ends; otherwise give etcd its settings without those that only Quorate has",
+            "give etcd its settings without those that only Quorate has",
         ),
         Some(settings) if !settings.keys_ignored_by_etcd.is_empty() => findings.add(
             Code::EtcdIgnoresKeys,

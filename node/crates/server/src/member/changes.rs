@@ -525,11 +525,11 @@ fn read_request(request: &[u8]) -> Option<(Change, Option<Digest>, Option<Rule>)
         Value::Null => None,
         expected => Some(Digest::parse(expected.as_str()?)?),
     };
-    // Earlier versions send no rule, and later ones may have more.
-    let rule = match request["rule"].as_str() {
-        Some("off") => Some(Rule::Off),
-        Some("etcd") => Some(Rule::Etcd),
-        Some("strict") => Some(Rule::Strict),
+    // A later version may have more rules.
+    let rule = match request["rule"].as_str()? {
+        "off" => Some(Rule::Off),
+        "etcd" => Some(Rule::Etcd),
+        "strict" => Some(Rule::Strict),
         _ => None,
     };
     Some((Change::from_conf_change(&change).ok()?, expected, rule))
@@ -619,8 +619,8 @@ mod tests {
     }
 
     #[test]
-    fn a_request_of_an_earlier_version_has_no_rule() {
-        let request = br#"{"context":"","expected":null,"member":7,"type":1}"#;
+    fn a_request_of_a_later_version_may_have_an_unknown_rule() {
+        let request = br#"{"context":"","expected":null,"member":7,"rule":"new","type":1}"#;
         let read = read_request(request);
         assert_eq!(read, Some((Change::Remove(MemberId(7)), None, None)));
     }
@@ -636,6 +636,7 @@ mod tests {
             ("\"type\":0", "\"type\":-1"),
             ("\"member\":", "\"member\":1"),
             ("00ff00ff00ff00ff", "00ff"),
+            ("\"strict\"", "null"),
         ] {
             let bad = whole.replace(from, to);
             assert_ne!(bad, whole);
