@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use crate::readers::Runs;
-use crate::{Result, git, paths, releases};
+use crate::{Result, git, paths};
 
 pub(crate) const FILE: &str = "tests/qualified.md";
 
@@ -159,7 +159,7 @@ pub(crate) fn write_times(suite: Runs) -> Result<BTreeMap<String, Option<SystemT
 }
 
 fn is_code(file: &str) -> bool {
-    !ONLY_TEXT.iter().chain(releases::NAMED_PAGES).any(|text| file.starts_with(text))
+    !ONLY_TEXT.iter().any(|text| file.starts_with(text))
 }
 
 pub(crate) fn path() -> PathBuf {
@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn the_index_the_pointers_and_the_settings_of_the_site_are_not_code() {
-        for file in ["docs/README.md", "docs/standalone.md", "xtask/site/book.toml"] {
+        for file in ["docs/README.md", "xtask/site/book.toml"] {
             assert!(!is_code(file), "{file}");
         }
         assert!(is_code("docs/machines/standalone.md"));

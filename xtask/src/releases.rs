@@ -17,21 +17,6 @@ pub(crate) const NAMES: [&str; 4] =
 /// The only release that can be upgraded to this build.
 pub(crate) const LATEST: &str = "release-a0263612";
 
-/// The former paths of pages that released messages, help texts, charts and packages name. Each
-/// keeps a pointer to the page.
-pub(crate) const NAMED_PAGES: &[&str] = &[
-    "docs/explain.md",
-    "docs/gitops.md",
-    "docs/install.md",
-    "docs/migrate-check.md",
-    "docs/migrate-with-the-operator.md",
-    "docs/monitoring.md",
-    "docs/operations.md",
-    "docs/standalone.md",
-    "docs/tls.md",
-    "docs/users.md",
-];
-
 /// The first release lacks the last one.
 const PROGRAMS: [&str; 3] = ["quorate", "quorate-operator", "quorate-backup"];
 

@@ -1,28 +1,22 @@
-//! Checks that the index of the manual lists every page, and that released paths keep a pointer.
+//! Checks that the index of the manual lists every page.
 //!
 //! The index is the only list of the pages: the site's table of contents is generated from it.
 
 use super::files::Texts;
-use super::{links, markdown};
-use crate::releases::NAMED_PAGES;
+use super::links;
 
 /// It has a heading for each kind of reader, and a line `- [title](path)` for each page.
 pub(crate) const INDEX: &str = "docs/README.md";
 
-/// Returns the pages that the index omits, and the pointers that are missing.
+/// Returns the pages that the index omits.
 pub(super) fn check(files: &Texts) -> Vec<String> {
     let lines = files.get(INDEX).into_iter().flat_map(|text| text.lines());
     let listed: Vec<String> = lines.filter_map(entry).map(|(_, page)| page).collect();
     let mut problems = Vec::new();
     for file in files.keys().filter(|file| file.starts_with("docs/") && file.ends_with(".md")) {
         let is_listed = listed.iter().any(|page| page == file || is_child(file, page));
-        if !is_listed && file != INDEX && !NAMED_PAGES.contains(&file.as_str()) {
+        if !is_listed && file != INDEX {
             problems.push(format!("{file} is not in the index; add `- [title](path)` to {INDEX}"));
-        }
-    }
-    for pointer in NAMED_PAGES {
-        if files.get(*pointer).is_none_or(|text| markdown::links(text).is_empty()) {
-            problems.push(format!("a release names {pointer}; keep a link to the page there"));
         }
     }
     problems
@@ -47,9 +41,8 @@ mod tests {
     use super::*;
 
     fn manual(index: &str, pages: &[&str]) -> Texts {
-        let files = NAMED_PAGES.iter().chain(pages);
         let mut files: Texts =
-            files.map(|file| ((*file).to_owned(), "[a](b)".to_owned())).collect();
+            pages.iter().map(|file| ((*file).to_owned(), String::new())).collect();
         files.insert(INDEX.to_owned(), index.to_owned());
         files
     }
@@ -62,13 +55,5 @@ mod tests {
         assert_eq!(check(&manual(index, &["docs/a.png", "tests/a.md"])), [""; 0]);
         let problems = check(&manual(index, &["docs/use/b.md"]));
         assert!(problems[0].starts_with("docs/use/b.md is not in the index"), "{problems:?}");
-    }
-
-    #[test]
-    fn a_path_that_a_release_names_needs_a_link() {
-        let mut files = manual("", &[]);
-        files.remove(NAMED_PAGES[0]);
-        files.insert(NAMED_PAGES[1].to_owned(), "Moved.".to_owned());
-        assert_eq!(check(&files).len(), 2);
     }
 }
