@@ -151,7 +151,6 @@ fn without_failpoints(suites: &[&LongSuite]) -> Result<Built> {
         tools.extend(packaged::CLIENTS);
     }
     if runs(MIGRATION) {
-        releases::ensure("release-b1b9fe91")?;
         tools.extend(tools::MIGRATION);
     }
     tools.extend(tools::OF_LONG_SUITES.iter().filter(|name| runs(name)));

@@ -10,14 +10,9 @@ use std::process::Command;
 
 use crate::{Result, git, install, paths, steps};
 
-/// The names of the releases as toolsets, oldest first.
-pub(crate) const NAMES: [&str; 4] =
-    ["release-5da4480", "release-6400519", "release-b1b9fe91", LATEST];
-
-/// The only release that can be upgraded to this build.
+/// The only release that can be upgraded to this build, as the name of a toolset.
 pub(crate) const LATEST: &str = "release-a0263612";
 
-/// The first release lacks the last one.
 const PROGRAMS: [&str; 3] = ["quorate", "quorate-operator", "quorate-backup"];
 
 const INTERFACE: &str = "tests/released/interface.txt";
@@ -35,7 +30,7 @@ pub(crate) fn removed_lines() -> Result<Vec<String>> {
     Ok(removed.map(problem).collect())
 }
 
-/// Builds a release if necessary, and links it in `target/tools`.
+/// Builds the release if necessary, and links it in `target/tools`.
 pub(crate) fn ensure(name: &str) -> Result<()> {
     let tree = paths::cache()?.join("tools").join(name);
     if !tree.join("bin").is_dir() {
@@ -62,12 +57,9 @@ fn build(commit: &str, tree: &Path) -> Result<()> {
             cargo.arg(format!("--config={table}.{setting}"));
         }
     }
-    let packages = fs::read_to_string(tree.join("Cargo.lock")).map_err(failed)?;
-    let mut programs = PROGRAMS.to_vec();
-    programs.retain(|program| packages.contains(&format!("name = \"{program}\"")));
-    cargo.args(programs.iter().map(|program| format!("--package={program}")));
+    cargo.args(PROGRAMS.map(|program| format!("--package={program}")));
     steps::step(&format!("build {commit}"), &mut cargo)?;
-    for program in programs {
+    for program in PROGRAMS {
         fs::rename(target.join("debug").join(program), bin.join(program)).map_err(failed)?;
     }
     fs::remove_dir_all(target).map_err(failed)?;

@@ -687,14 +687,14 @@ enum Kind {
     Failpoints,
 }
 
-/// `cargo xtask tools [NAME..]`: builds the named toolsets, or all except [`NODE`], the releases, and
+/// `cargo xtask tools [NAME..]`: builds the named toolsets, or all except [`NODE`], the release, and
 /// those that only long suites use.
 pub(crate) fn command(chosen: &[String]) -> Result<()> {
     let names: Vec<&str> = TOOLSETS
         .iter()
         .map(|set| set.name)
         .chain(packaged::names())
-        .chain(releases::NAMES)
+        .chain([releases::LATEST])
         .collect();
     if let Some(unknown) = chosen.iter().find(|name| !names.contains(&name.as_str())) {
         return Err(format!("unknown tools {unknown:?}, expected {}", names.join(", ")));
@@ -703,7 +703,7 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
     let wanted: Vec<&str> = match chosen {
         [] => names
             .into_iter()
-            .filter(|name| !NODE.contains(name) && !releases::NAMES.contains(name))
+            .filter(|name| !NODE.contains(name) && *name != releases::LATEST)
             .filter(|name| !packaged::APPLICATIONS.contains(name) && !MIGRATION.contains(name))
             .filter(|name| *name != packaged::CYCLONEDX)
             .filter(|name| *name != packaged::AZURITE)
@@ -723,7 +723,7 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
 /// ones that are missing, with the reasons.
 pub(crate) fn ensure(wanted: &[&str]) -> BTreeMap<&'static str, String> {
     let go = go_version();
-    let released = releases::NAMES.into_iter().filter(|name| wanted.contains(name));
+    let released = [releases::LATEST].into_iter().filter(|name| wanted.contains(name));
     TOOLSETS
         .iter()
         .filter(|set| wanted.contains(&set.name))

@@ -39,9 +39,10 @@ impl Release {
         if self == Self::FOURTH { "0.2.0" } else { "0.1.0" }
     }
 
-    /// Whether tests write the fixtures of this release before they read them.
+    /// Whether tests write the fixtures of this release before they read them. Only the programs of
+    /// the latest release are built.
     pub fn is_recorded_now(self) -> bool {
-        std::env::var("QUORATE_RECORD").is_ok_and(|commit| commit == self.0)
+        self == Self::LATEST && std::env::var("QUORATE_RECORD").is_ok_and(|commit| commit == self.0)
     }
 
     /// The source tree of the release, with its programs in `bin`.

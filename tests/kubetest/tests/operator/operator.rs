@@ -251,9 +251,8 @@ fn spawn(kubeconfig: &std::path::Path, log: &std::path::Path, options: &Options)
             .open(log)
             .expect("the test directory is writable");
         let released = options.release.map(|release| release.program("quorate-operator"));
-        let can_migrate = !matches!(options.release, Some(Release::FIRST | Release::SECOND));
         kill_with_thread(&mut Command::new(released.unwrap_or_else(program)))
-            .args(can_migrate.then_some("--migration-host=127.*"))
+            .arg("--migration-host=127.*")
             .arg(format!("--namespace={}", options.namespace))
             .arg("--member-host-template={loopback}")
             .arg("--metrics-bind-address=127.0.0.1:0")

@@ -109,12 +109,8 @@ fn record(release: Release) {
         [(0, 2), (1, 2), (2, 3)].map(|(number, size)| member(number, size, dir.path()));
     for member in &mut members {
         member.launcher = release.launcher();
-        if release != Release::FIRST {
-            member.flags.push("--bcrypt-cost=4".to_owned());
-        }
-        if has_index_cache(release) {
-            member.flags.push(CACHE_FLAG.to_owned());
-        }
+        member.flags.push("--bcrypt-cost=4".to_owned());
+        member.flags.push(CACHE_FLAG.to_owned());
     }
     members[..2].iter_mut().for_each(Member::spawn);
     members[..2].iter_mut().for_each(Member::wait_ready);
@@ -141,18 +137,16 @@ fn record(release: Release) {
     add(4);
     write_history(&first, "c");
     first.ok(&["put", "large", &"overflow ".repeat(600)]);
-    if release != Release::FIRST {
-        for command in [
-            "user add root:password",
-            "user grant-role root root",
-            "user add app:password",
-            "role add app",
-            "role grant-permission app readwrite a/ --prefix",
-            "user grant-role app app",
-            "auth enable",
-        ] {
-            first.ok(&command.split(' ').collect::<Vec<_>>());
-        }
+    for command in [
+        "user add root:password",
+        "user grant-role root root",
+        "user add app:password",
+        "role add app",
+        "role grant-permission app readwrite a/ --prefix",
+        "user grant-role app app",
+        "auth enable",
+    ] {
+        first.ok(&command.split(' ').collect::<Vec<_>>());
     }
     let expected = content(&etcdctl(release, &members[2]), release, compacted);
     members[1].kill();

@@ -10,24 +10,24 @@ use super::{chart, copy, ok, world_with_helm};
 use crate::world::{Ns, World, workspace};
 
 #[test]
-fn the_charts_render_with_the_values_of_every_release() {
-    let Some(world) = world_with_helm("the_charts_render_with_the_values_of_every_release") else {
+fn the_charts_render_with_the_values_of_the_last_release() {
+    let Some(world) = world_with_helm("the_charts_render_with_the_values_of_the_last_release")
+    else {
         return;
     };
-    for Release(commit) in Release::ALL {
-        for (name, expected) in [
-            ("quorate", format!("\n  version: \"{VERSION}\"\n")),
-            ("quorate-operator", format!("/quorate-operator:{VERSION}")),
-        ] {
-            let dir = world.dir().join(format!("values-of-{commit}")).join(name);
-            copy(&chart(name), &dir);
-            let values = workspace().join(format!("tests/released/{commit}/{name}.values.yaml"));
-            fs::copy(values, dir.join("values.yaml")).expect("the fixture exists");
-            let rendered = ok(world, &["template", "old", &dir.display().to_string()]);
-            assert!(rendered.contains(&expected), "{commit}, {name}: {rendered}");
-            if name == "quorate-operator" {
-                assert_pulls_only_from_a_named_registry(world, &dir);
-            }
+    let Release(commit) = Release::LATEST;
+    for (name, expected) in [
+        ("quorate", format!("\n  version: \"{VERSION}\"\n")),
+        ("quorate-operator", format!("/quorate-operator:{VERSION}")),
+    ] {
+        let dir = world.dir().join(format!("values-of-{commit}")).join(name);
+        copy(&chart(name), &dir);
+        let values = workspace().join(format!("tests/released/{commit}/{name}.values.yaml"));
+        fs::copy(values, dir.join("values.yaml")).expect("the fixture exists");
+        let rendered = ok(world, &["template", "old", &dir.display().to_string()]);
+        assert!(rendered.contains(&expected), "{commit}, {name}: {rendered}");
+        if name == "quorate-operator" {
+            assert_pulls_only_from_a_named_registry(world, &dir);
         }
     }
     assert_pulls_only_from_a_named_registry(world, &chart("quorate-operator"));

@@ -178,20 +178,19 @@ fn record(world: &'static World, release: Release) {
     cluster.apply(&wanted);
     cluster.until_ready(3, STEP * 3);
     cluster.etcdctl().ok(&["put", "key", "value"]);
-    if release != Release::FIRST {
-        let claim = json!({"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}});
-        apply(&cluster, "PersistentVolumeClaim", "backups", &claim);
-        let mut backup = json!({"clusterName": "q", "store": {"volume": {"claimName": "backups"}}});
-        let mut schedule = backup.clone();
-        schedule["schedule"] = json!("7 4 29 1 *");
-        schedule["archive"] = json!({"enabled": true});
-        apply(&cluster, "QuorateBackupSchedule", "rare", &schedule);
-        wait_until_ready(&cluster, "quoratebackupschedule/rare");
-        backup["deletionPolicy"] = json!("Delete");
-        apply(&cluster, "QuorateBackup", "saved", &backup);
-        wait_until_ready(&cluster, "quoratebackup/saved");
-        cluster.kubectl(&["wait", "--for=delete", "--timeout=60s", "pod/saved-save"]);
-    }
+    let claim =
+        json!({"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}});
+    apply(&cluster, "PersistentVolumeClaim", "backups", &claim);
+    let mut backup = json!({"clusterName": "q", "store": {"volume": {"claimName": "backups"}}});
+    let mut schedule = backup.clone();
+    schedule["schedule"] = json!("7 4 29 1 *");
+    schedule["archive"] = json!({"enabled": true});
+    apply(&cluster, "QuorateBackupSchedule", "rare", &schedule);
+    wait_until_ready(&cluster, "quoratebackupschedule/rare");
+    backup["deletionPolicy"] = json!("Delete");
+    apply(&cluster, "QuorateBackup", "saved", &backup);
+    wait_until_ready(&cluster, "quoratebackup/saved");
+    cluster.kubectl(&["wait", "--for=delete", "--timeout=60s", "pod/saved-save"]);
     let description = identity(&cluster);
     drop(operator);
     let dir = tempfile::tempdir().unwrap();

@@ -9,7 +9,7 @@ use super::super::world::{Access, ETCD_3_5, ETCD_3_7, World};
 
 #[test]
 fn etcd_3_7_joins_after_the_finish() {
-    let Some(mut world) = finished(None) else {
+    let Some(mut world) = finished() else {
         return;
     };
     join_and_read(&mut world);
@@ -17,27 +17,12 @@ fn etcd_3_7_joins_after_the_finish() {
 
 #[test]
 fn etcd_3_7_starts_on_the_directory_after_the_finish() {
-    let Some(mut world) = finished(None) else {
+    let Some(mut world) = finished() else {
         return;
     };
     world.members[0].kill();
     world.start(0, Step::named("start-etcd"));
     assert_has_key(&mut world, 0);
-}
-
-#[test]
-fn etcd_3_7_joins_a_cluster_that_an_earlier_release_has_finished() {
-    let Some(release) = tool("release-b1b9fe91/bin/quorate") else {
-        return report_skipped_test("way_back", "the last release is missing; run `make tools`");
-    };
-    let Some(mut world) = finished(Some(&release)) else {
-        return;
-    };
-    let report = check_out(&world);
-    assert_eq!(codes(&report, "warning"), ["restart_costs_quorum", "flags_unseen"], "{report:#}");
-    world.members[0].terminate();
-    world.start(0, Step::named("start-final"));
-    join_and_read(&mut world);
 }
 
 #[test]
@@ -89,7 +74,7 @@ fn a_file_beyond_the_quota_blocks_the_way_out_until_it_is_defragmented() {
 
 /// One member with one key that has moved from etcd 3.5 by a join, in a world whose etcd is 3.7.
 /// `finisher` is the program with which it ends the hold, if that is not the present one.
-fn finished(finisher: Option<&std::path::Path>) -> Option<World> {
+fn finished() -> Option<World> {
     let mut world = World::new(ETCD_3_5, Access::Open)?;
     world.flags.push("--strict-reconfig-check=false".to_owned());
     let old = world.machine();
@@ -101,10 +86,8 @@ fn finished(finisher: Option<&std::path::Path>) -> Option<World> {
     world.remove(old);
 
     world.members[0].terminate();
-    world.install("quorate", finisher.unwrap_or(&quorate()));
     world.start(0, Step::named("start-final"));
     world.await_version("3.7");
-    world.install("quorate", &quorate());
     world.take_flags_for_etcd("3.7");
     world.install("etcd", &ETCD_3_7.program()?);
     Some(world)
