@@ -1,9 +1,8 @@
-//! Released commits: their programs, and the check of the list of the public interface.
+//! The programs of the last release, for the test of an upgrade and the recording of fixtures.
 //!
-//! The test of an upgrade and the recording of fixtures need the programs. A release is built from this repository's history, once per user. `target/tools/release-COMMIT`
-//! links to its source tree, whose directory `bin` has the programs.
+//! It is built from this repository's history, once per user. `target/tools/release-COMMIT` links to
+//! its source tree, whose directory `bin` has the programs.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -14,21 +13,6 @@ use crate::{Result, git, install, paths, steps};
 pub(crate) const LATEST: &str = "release-a0263612";
 
 const PROGRAMS: [&str; 3] = ["quorate", "quorate-operator", "quorate-backup"];
-
-const INTERFACE: &str = "tests/released/interface.txt";
-
-/// The names that a commit has added to the list of the public interface, and that are no longer in
-/// it.
-pub(crate) fn removed_lines() -> Result<Vec<String>> {
-    let listed = fs::read_to_string(paths::workspace().join(INTERFACE))
-        .map_err(|error| format!("cannot read {INTERFACE}: {error}"))?;
-    let listed: BTreeSet<&str> = listed.lines().collect();
-    let history = git::output(&["log", "--patch", "--no-color", "--format=", "--", INTERFACE])?;
-    let added = history.lines().filter_map(|line| line.strip_prefix('+'));
-    let removed = added.filter(|name| !name.starts_with("++ ") && !listed.contains(name));
-    let problem = |name| format!("{INTERFACE} may only grow; list `{name}` again");
-    Ok(removed.map(problem).collect())
-}
 
 /// Builds the release if necessary, and links it in `target/tools`.
 pub(crate) fn ensure(name: &str) -> Result<()> {

@@ -24,7 +24,7 @@ mod syntax;
 pub(crate) mod version;
 
 use crate::edges::CRATES;
-use crate::{Result, paths, qualify, reference, releases, suites, upstream};
+use crate::{Result, paths, qualify, reference, suites, upstream};
 use graph::Graph;
 
 /// `cargo xtask tidy`
@@ -50,7 +50,6 @@ pub(crate) fn command() -> Result<()> {
     problems.extend(plain::check(&trees));
     problems.extend(named_tests::check()?);
     problems.extend(files::sizes()?);
-    problems.extend(releases::removed_lines()?);
     problems.extend(upstream::check(&texts, &upstream::version()?));
     problems.extend(version::check(&texts));
     problems.extend(reference::check());

@@ -8,6 +8,7 @@
 
 pub mod cluster;
 pub mod disk;
+pub mod help;
 pub mod member;
 pub mod memory;
 pub mod metrics;

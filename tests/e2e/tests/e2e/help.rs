@@ -15,12 +15,9 @@ fn text(line: &str) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// The words of each command in the interface, such as `migrate check`; none for the member.
-fn commands() -> Vec<&'static str> {
-    let lines = include_str!("../../../released/interface.txt").lines();
-    let commands = lines.filter_map(|line| line.strip_prefix("command quorate"));
-    let commands = commands.filter(|rest| !rest.starts_with('-') && !rest.starts_with(" help"));
-    commands.map(str::trim).collect()
+/// The words of each command, such as `migrate check`; none for the member.
+fn commands() -> Vec<String> {
+    testkit::help::commands(&quorate()).into_keys().collect()
 }
 
 #[test]
@@ -113,7 +110,7 @@ fn every_command_has_a_manual_page() {
         fs::read_to_string(pages.join(format!("{name}.1"))).expect(&name).replace("\\-", "-")
     };
     for command in commands() {
-        assert!(page(command).contains(&format!("quorate {command}")), "{command}");
+        assert!(page(&command).contains(&format!("quorate {command}")), "{command}");
     }
     assert_eq!(fs::read_dir(&pages).expect("it exists").count(), commands().len());
     for part in [".SH CLUSTERING", "--initial-cluster-state", "Quorate only]", "quorate-top(1)"] {

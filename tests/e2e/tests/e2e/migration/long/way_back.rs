@@ -2,7 +2,7 @@
 //! file beyond the quota. The clusters are quiet, so no member takes a snapshot of its own accord.
 
 use serde_json::Value;
-use testkit::{Kind, quorate, report_skipped_test, tool};
+use testkit::Kind;
 
 use super::super::page::Step;
 use super::super::world::{Access, ETCD_3_5, ETCD_3_7, World};
