@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn files_are_chosen_by_extension_or_first_line_unless_exempt() {
         let files = [
-            (".ci/run", "#!/usr/bin/env bash\n"),
+            ("tests/tools/history/main.go", ""),
             (".ci/other", "#!/usr/bin/env bash\n"),
             ("a.go", ""),
             ("a.py", ""),
