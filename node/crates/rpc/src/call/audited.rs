@@ -201,10 +201,12 @@ impl<T> Drop for Uncancelled<'_, T> {
                 self.context.shared.cancelled_changes.clone().try_acquire_many_owned(count)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            runtime.spawn(async move {
+            // Boxed, so that tokio's code for a task is compiled once, and not for each response.
+            let work: BoxFuture<'static, ()> = Box::pin(async move {
                 work.await;
                 drop(permit);
             });
+            runtime.spawn(work);
         }
     }
 }

@@ -71,7 +71,18 @@ struct Stop {
 ///
 /// Endless streams end at the same signal. GOAWAY must precede their end: a client would otherwise open them
 /// again on the same connection instead of at another member.
-pub async fn serve(
+pub fn serve(
+    listener: tls::Listener,
+    context: Arc<Context>,
+    serves: Serves,
+    grace: Duration,
+) -> futures::future::BoxFuture<'static, std::io::Result<()>> {
+    // A future is compiled in the crate that polls it. Without the box, the caller's crate would
+    // compile every handler once more.
+    Box::pin(accept_until_stop(listener, context, serves, grace))
+}
+
+async fn accept_until_stop(
     listener: tls::Listener,
     context: Arc<Context>,
     serves: Serves,

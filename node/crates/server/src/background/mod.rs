@@ -83,13 +83,15 @@ pub fn start(
 fn spawn(member: &Member, task: impl Future<Output = ()> + Send + 'static) {
     let guard = member.lifecycle.guard("a task of the member");
     let mut stopping = member.lifecycle.stopping();
-    tokio::spawn(async move {
+    // Boxed, so that tokio's code for a task is compiled once, and not for each caller.
+    let task: futures::future::BoxFuture<'static, ()> = Box::pin(async move {
         let _guard = guard;
         tokio::select! {
             () = task => {}
             _ = stopping.wait_for(Option::is_some) => {}
         }
     });
+    tokio::spawn(task);
 }
 
 /// Keeps the peers of the transport equal to the membership.
