@@ -15,7 +15,7 @@
 #                 random walks through memberships, with kills and cut links; AT_ONCE=2, TIME_S=200 for one walk
 #   make test-profiles
 #                 the tests of CPU profiles with the release program, which has debug information
-#   make bench    comparison with etcd; ARGS="--quick" is passed to `quorate bench compare`
+#   make bench    comparison with etcd; ARGS="--quick" is passed to `bench-etcd compare`
 #   make bench-size
 #                 starts, maintenance under load with 2.8 GB, and many watchers, next to etcd; ARGS="--keys 500000"
 #   make bench-operator
@@ -52,7 +52,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 # The same packages for all benchmarks and for the long suites, so that the member is compiled once.
 # For that, quorate-backup also needs a call of its own; see `release_member` in xtask/src/build.rs.
-BUILD_RELEASE = cargo build --release --package quorate --package quorate-backup
+BUILD_RELEASE = cargo build --release --package quorate --package quorate-backup --package bench-etcd
 
 # $(call need,PROGRAM,HOW TO INSTALL IT)
 need = @command -v $(1) >/dev/null 2>&1 || { echo "$(1) is not installed or not on PATH; install it: $(2)" >&2; exit 1; }
@@ -113,14 +113,14 @@ test-profiles: need-rust need-go
 	QUORATE_BIN=$(abspath $(TARGET))/release/quorate cargo test --workspace --test e2e profiles::
 
 bench: need-rust tools
-	$(BUILD_RELEASE) --bin quorate
-	@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" exec $(TARGET)/release/quorate bench compare \
+	$(BUILD_RELEASE) --bin quorate --bin bench-etcd
+	@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" exec $(TARGET)/release/bench-etcd compare \
 		$(if $(filter all,$(QUORATE_TESTS)),--no-skip) $(ARGS)
 
 bench-size: need-rust tools
-	$(BUILD_RELEASE) --bin quorate
+	$(BUILD_RELEASE) --bin quorate --bin bench-etcd
 	$(BUILD_RELEASE) --bin quorate-backup
-	@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" exec $(TARGET)/release/quorate bench size \
+	@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" exec $(TARGET)/release/bench-etcd size \
 		--backup-program $(TARGET)/release/quorate-backup $(ARGS)
 
 bench-operator: need-rust need-go

@@ -68,7 +68,13 @@ pub(crate) fn everything() -> Result<Built> {
 ///
 /// # Errors The build failed; the compiler has printed its errors.
 pub(crate) fn release_member() -> Result<Built> {
-    let common = ["build", "--release", "--package=quorate", "--package=quorate-backup"];
+    let common = [
+        "build",
+        "--release",
+        "--package=quorate",
+        "--package=quorate-backup",
+        "--package=bench-etcd",
+    ];
     let mut built = Built::default();
     // One call for each program. `quorate-backup` uses crc-fast, which is also a C library, so cargo
     // compiles the dependencies of that crate with other options for LTO. The member shares some,

@@ -111,7 +111,7 @@ pub(crate) const CRATES: &[Crate] = &[
     normal("connect", &["api", "cli", "client", "dns", "usage"]),
     normal("discovery", &["api", "client", "dns", "membership", "raftpb"]),
     normal("local", &["api", "cli", "client", "connect"]),
-    normal("bench", &["api", "cli", "client", "connect", "local"]),
+    normal("bench", &["api", "cli", "client", "connect"]),
     normal(
         "util",
         &[
@@ -268,6 +268,7 @@ pub(crate) const CRATES: &[Crate] = &[
         ],
     ),
     normal("e2e", &[]),
+    normal("bench-etcd", &["api", "bench", "cli", "client", "connect", "local"]),
     normal("faults", &["local", "testkit"]),
     normal("robustness", &[]),
     normal("conformance", &[]),

@@ -22,7 +22,7 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ("repair", "Replace a member whose log is damaged or lost"),
     ("util recover", "Recover a survivor's data after a permanent loss of quorum"),
     ("util set-owner", "Set the owner of a data directory"),
-    ("bench", "Measure throughput and latency, or compare Quorate with etcd"),
+    ("bench", "Measure throughput and latency"),
     ("completion", "Print a completion script for bash, zsh or fish"),
     ("manual", "Write the manual pages into a directory"),
 ];

@@ -22,12 +22,24 @@ pub fn quorate() -> PathBuf {
     if let Some(path) = std::env::var_os("QUORATE_BIN") {
         return path.into();
     }
+    built("quorate")
+}
+
+/// A command for this benchmark of `tests/bench`, which measures [`quorate`].
+pub fn bench_etcd(benchmark: &str) -> std::process::Command {
+    let mut command = std::process::Command::new(built("bench-etcd"));
+    command.arg(benchmark).arg("--program").arg(quorate());
+    command
+}
+
+/// The program of this package, from the same build as the test.
+fn built(package: &str) -> PathBuf {
     let here = std::env::current_exe().expect("the path of the test program is known");
     let folder = here.ancestors().nth(2).expect("a test program is in <profile>/deps");
-    let path = folder.join("quorate");
+    let path = folder.join(package);
     assert!(
         path.exists(),
-        "{} does not exist; build it with `cargo build -p quorate`, or set QUORATE_BIN",
+        "{} does not exist; build it with `cargo build -p {package}`",
         path.display()
     );
     path

@@ -8,6 +8,9 @@ use super::toolchain::{Architecture, rust_sysroot};
 use super::{packages, programs};
 use crate::{Result, paths, steps, tools};
 
+/// The package and the program of the benchmarks.
+const BENCH: &str = "bench-etcd";
+
 /// Code that the training does not run becomes slower, so this is every kind of load that has a benchmark.
 const TRAINING: [&[&str]; 2] = [
     &[
@@ -41,6 +44,9 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     packages::recreate(&counters)?;
     let flags = ["-Cprofile-generate", NO_DEBUG_INFO];
     let member = programs::build_member(host, &flags.map(str::to_owned))?;
+    // Optimised, because a slow load generator would leave the member with other batches.
+    let mut cargo = steps::cargo(&["build", "--release", "--package", BENCH]);
+    steps::step("build the benchmarks", &mut cargo)?;
     for arguments in TRAINING {
         train(&member, arguments, &folder, &counters.join("%p.profraw"))?;
     }
@@ -53,16 +59,17 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// An instrumented member misses the targets of the benchmark, so only a missing report is an error.
+/// An instrumented member may be slower than etcd, so only a missing report is an error.
 fn train(member: &Path, arguments: &[&str], folder: &Path, counters: &Path) -> Result<()> {
-    let mut bench = Command::new(member);
-    bench.arg("bench").args(arguments).arg("--dir").arg(folder.join("data"));
+    let program = programs::target().join("release").join(BENCH);
+    let mut bench = Command::new(&program);
+    bench.args(arguments).arg("--program").arg(member).arg("--dir").arg(folder.join("data"));
     bench.env("QUORATE_TOOLS", paths::tools_dir()).env("LLVM_PROFILE_FILE", counters);
     let output = bench.stderr(Stdio::inherit()).output();
-    let output = output.map_err(|error| format!("cannot start {}: {error}", member.display()))?;
+    let output = output.map_err(|error| format!("cannot start {}: {error}", program.display()))?;
     if output.stdout.is_empty() {
         return Err(format!(
-            "quorate bench {} ended with {} and no report; its error is above",
+            "{BENCH} {} ended with {} and no report; its error is above",
             arguments[0], output.status
         ));
     }

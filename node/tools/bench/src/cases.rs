@@ -207,13 +207,8 @@ impl Case {
         })
     }
 
-    /// Runs the case for a comparison. etcdctl's variables describe another cluster, and do not apply.
-    pub(crate) fn run(&self, show: bool, ready: Ready<'_>) -> Result<Outcome> {
-        self.run_with(&Variables::default(), show, ready)
-    }
-
     /// Runs the case; `show` displays a progress bar on a terminal.
-    pub(crate) fn run_with(
+    pub(crate) fn run(
         &self,
         variables: &Variables,
         show: bool,
@@ -239,8 +234,8 @@ fn put(flags: &Put, plan: &Plan, show: bool) -> Result<Outcome> {
     let keys = Keys::of(&flags.keys)?;
     let value = value(flags.keys.val_size);
     let sequential = flags.sequential_keys;
-    let mut random = Random::new();
-    let mut key = |number| keys.key(if sequential { number } else { random.next() });
+    let mut random = Random::default();
+    let mut key = |number| keys.key(if sequential { number } else { random.next_u64() });
     if flags.gateway {
         let value = STANDARD.encode(&value);
         let body = |number| {
@@ -304,7 +299,7 @@ fn txn_mixed(flags: &TxnMixed, plan: &Plan, show: bool) -> Result<Outcome> {
         ..Default::default()
     };
     let all = txn(request_op::Request::RequestRange(all));
-    let mut random = Random::new();
+    let mut random = Random::default();
     let mut next = |number, _client| {
         if random.fraction() < reads {
             return Call { method: 0, kind: 0, request: all.clone() };

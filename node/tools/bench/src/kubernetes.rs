@@ -8,9 +8,9 @@
 //! A request is sent when it is due, however many are in flight. The case fails unless every
 //! transaction succeeds, every read is current, and every watcher receives every event in order.
 
-pub(crate) mod go_client;
+pub mod go_client;
 mod requests;
-pub(crate) mod traffic;
+pub mod traffic;
 
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
@@ -32,9 +32,9 @@ use prost::Message;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use crate::common::{Common, Ready};
+use crate::cpu;
 use crate::load::{self, Access, Outcome, Plan};
 use crate::methods::{RANGE, TXN};
-use crate::proc;
 use crate::progress::Progress;
 use crate::watch::WATCH;
 use traffic::{Action, Arrival, Object, RESOURCES, Traffic};
@@ -91,9 +91,9 @@ const COMPACT: &str = "/etcdserverpb.KV/Compact";
 
 /// Kinds of latencies in the [`Outcome`].
 const KINDS: &[&str] = &["write", "read", "event after the write was sent"];
-pub(crate) const WRITE: usize = 0;
-pub(crate) const READ: usize = 1;
-pub(crate) const EVENT: usize = 2;
+pub const WRITE: usize = 0;
+pub const READ: usize = 1;
+pub const EVENT: usize = 2;
 
 impl Kubernetes {
     pub(crate) fn writes(&self) -> u64 {
@@ -136,8 +136,8 @@ pub(crate) fn run(
     }
 }
 
-/// Runs `work` under the traffic of this many nodes, for at most [`BACKGROUND_S`].
-pub(crate) fn during<T>(
+/// Runs `work` under the traffic of this many nodes, for at most `BACKGROUND_S`.
+pub fn during<T>(
     plan: &Plan,
     nodes: usize,
     work: impl FnOnce() -> T,
@@ -178,13 +178,13 @@ fn run_until(
         let revision = run.create_objects(traffic.nodes).await?;
         let streams = in_time("the creation of the watchers", run.open_watches(revision)).await?;
         ready()?;
-        let cpu = proc::own_cpu()?;
+        let cpu = cpu::own()?;
         let start = Instant::now();
         let progress = Progress::new("kubernetes", traffic.writes, show);
         run.send_and_watch(streams, progress, stop).await?;
         let mut outcome = run.outcome.into_inner();
         outcome.elapsed = start.elapsed();
-        outcome.client_cpu = proc::own_cpu()?.saturating_sub(cpu);
+        outcome.client_cpu = cpu::own()?.saturating_sub(cpu);
         Ok(outcome)
     })
 }

@@ -1,10 +1,10 @@
-//! `quorate bench`: a load generator for the etcd v3 API, and a comparison of Quorate with etcd.
+//! `quorate bench`: a load generator for the etcd v3 API.
 //!
 //! The cases that etcd's `benchmark` tool also has use its flags and its keys, so that the figures
 //! of the two tools are comparable.
 //!
 //! ```text
-//!   main ── selects the command
+//!   main ── selects the case
 //!     ├── cases     put, range, txn-mixed, lease-keepalive: build the next request
 //!     │     ├── gateway the same put and range as JSON over HTTP/1.1
 //!     │     ├── lock    hand-overs of a lock
@@ -12,18 +12,7 @@
 //!     ├── watch     watch-latency: time from a put to its events
 //!     ├── kubernetes the traffic of API servers, at a fixed rate with random arrivals
 //!     │     └── go_client   the same from etcd's Go client, also as Kubernetes 1.38 sends it
-//!     ├── report    Outcome as text or JSON
-//!     ├── size      a large database, and many watchers, leases and keys, in etcd and in Quorate
-//!     └── compare   runs the same cases against three members of etcd and three of Quorate
-//!           ├── rows      the cases with their flags
-//!           ├── run       one program in one round
-//!           ├── benchmark, capacity   rows from etcd's `benchmark`; the search for the most nodes
-//!           ├── mode      TLS and auth of the members, and of the clients
-//!           ├── slow_disk, control_plane   delayed syncs of the members; a real API server on them
-//!           ├── measure   CPU time, memory and written bytes of the members, from /proc
-//!           ├── figures   what is reported of each row
-//!           ├── targets   goals and limits of the figures
-//!           └── verdict   medians, ratios, and whether the targets are met
+//!     └── report    Outcome as text or JSON
 //! ```
 //!
 //! The load generator often runs on the same machine as the servers and competes with them for CPU
@@ -35,33 +24,32 @@
 //! were busy then. Otherwise a server that stalls would delay requests without the delay being
 //! measured (coordinated omission).
 //!
-//! The crate knows a server only by its endpoint and, in `compare`, its process ID.
+//! The crate knows a server only by its endpoint. Its public modules are for `tests/bench`, which
+//! runs the cases against etcd and Quorate.
 #![forbid(unsafe_code)]
 
 mod cases;
 mod common;
-mod compare;
+pub mod cpu;
 mod gateway;
-mod kubernetes;
-mod load;
+pub mod kubernetes;
+pub mod load;
 mod lock;
-mod methods;
-mod proc;
+pub mod methods;
 mod progress;
-mod random;
+pub mod random;
 mod report;
-mod size;
-mod watch;
+pub mod watch;
 
 use std::io::{self, Write as _};
 
-use anyhow::{Result, anyhow, bail};
-use clap::{CommandFactory as _, Parser, Subcommand};
+use anyhow::{Result, anyhow};
+use clap::{CommandFactory as _, Parser};
 
 use cases::Case;
+use load::Outcome;
 
-/// Sends requests to an etcd endpoint and prints throughput, latency and errors, or compares three
-/// members of Quorate with three of etcd.
+/// Sends requests to an etcd endpoint and prints throughput, latency and errors.
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate bench",
@@ -74,15 +62,7 @@ use cases::Case;
 )]
 struct Bench {
     #[command(subcommand)]
-    command: Command,
-}
-
-#[derive(Debug, Subcommand)]
-enum Command {
-    #[command(flatten)]
-    Case(Box<Case>),
-    Compare(compare::Flags),
-    Size(size::Flags),
+    case: Case,
 }
 
 /// The command line, from which shell completions and manual pages are generated.
@@ -94,15 +74,11 @@ pub fn definition() -> clap::Command {
 ///
 /// # Errors
 ///
-/// Invalid flags, unreachable endpoints; in `compare` also a missed target.
+/// Invalid flags, unreachable endpoints.
 pub fn main(arguments: &[String]) -> Result<()> {
-    let case = match cli::parse::<Bench>(arguments)?.command {
-        Command::Compare(flags) => return compare::main(flags),
-        Command::Size(flags) => return size::main(&flags),
-        Command::Case(case) => case,
-    };
+    let case = cli::parse::<Bench>(arguments)?.case;
     let variables = connect::Variables::of_process();
-    let outcome = case.run_with(&variables, true, &mut || Ok(()));
+    let outcome = case.run(&variables, true, &mut || Ok(()));
     let outcome = outcome.map_err(with_remedy)?;
     let text = if case.common().json {
         format!("{:#}\n", report::json(&outcome))
@@ -119,6 +95,18 @@ pub fn main(arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
+/// Runs the case of these arguments, which begin with its name, without output. `ready` is called when
+/// the case has created its keys and watchers. etcdctl's variables describe another cluster, and do not
+/// apply.
+pub fn run(arguments: &[String], ready: &mut dyn FnMut() -> Result<()>) -> Result<Outcome> {
+    cli::parse::<Bench>(arguments)?.case.run(&connect::Variables::default(), false, ready)
+}
+
+/// The number of operations that [`run`] would send with these arguments.
+pub fn total(arguments: &[String]) -> Result<u64> {
+    Ok(cli::parse::<Bench>(arguments)?.case.plan(&connect::Variables::default())?.total)
+}
+
 fn with_remedy(error: anyhow::Error) -> anyhow::Error {
     match error.downcast_ref().and_then(remedy) {
         Some(remedy) => anyhow!("{error:#}; {remedy}"),
@@ -132,24 +120,16 @@ fn remedy(error: &client::Error) -> Option<&'static str> {
     cause.remedy().filter(|_| cause.is_denial())
 }
 
-/// Parses the arguments of a case, which begin with its name.
-fn case(arguments: &[String]) -> Result<Case> {
-    match cli::parse::<Bench>(arguments)?.command {
-        Command::Case(case) => Ok(*case),
-        Command::Compare(_) | Command::Size(_) => bail!("compare and size are not cases"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use local::cluster::{Cluster, Options};
     use std::time::{Duration, Instant};
 
-    fn run(endpoint: &str, command: &str) -> load::Outcome {
+    fn run(endpoint: &str, command: &str) -> Outcome {
         let mut arguments: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
         arguments.push(format!("--endpoints=http://{endpoint}"));
-        case(&arguments).unwrap().run(false, &mut || Ok(())).unwrap()
+        super::run(&arguments, &mut || Ok(())).unwrap()
     }
 
     /// Runs every case against etcd and checks the number of responses and the error texts.
@@ -255,7 +235,7 @@ mod tests {
             std::thread::scope(|scope| scope.spawn(|| run(small)).join().unwrap());
             Ok(())
         };
-        let error = case(&first).unwrap().run(false, &mut second).unwrap_err();
+        let error = super::run(&first, &mut second).unwrap_err();
         assert!(error.to_string().contains("only one load at a time"), "{error}");
 
         let refused = run("put --val-size=2000000 --total=3");
@@ -289,7 +269,6 @@ mod tests {
             (&["range"], "<KEY>"),
             (&["put", "--key-size", "2", "--key-space-size", "1000000"], "--key-size 2"),
             (&["put", "--endpoints", "127.0.0.1:1"], "cannot connect to 127.0.0.1:1"),
-            (&["compare", "--only", "nothing"], "'nothing' for '--only <ROW>'"),
         ] {
             let error = error_text(arguments);
             assert!(error.contains(text), "{arguments:?}: {error}");

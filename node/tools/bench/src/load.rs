@@ -14,7 +14,7 @@ use hdrhistogram::Histogram;
 use http::Request;
 use tokio::sync::Mutex;
 
-use crate::proc;
+use crate::cpu;
 use crate::progress::Progress;
 
 /// The range of the latency histograms, in nanoseconds. Values outside it are recorded as its
@@ -27,10 +27,10 @@ pub(crate) const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 
 /// How clients identify themselves and the members.
 #[derive(Debug, Clone)]
-pub(crate) struct Access {
-    pub(crate) target: Target,
+pub struct Access {
+    pub target: Target,
     /// See [`Connection::open_as_go_client`].
-    pub(crate) as_go_client: bool,
+    pub as_go_client: bool,
 }
 
 impl Default for Access {
@@ -42,7 +42,8 @@ impl Default for Access {
 }
 
 impl Access {
-    pub(crate) fn of(flags: &connect::Flags, variables: &Variables) -> Result<Access> {
+    /// The endpoints, certificates and user of etcdctl's flags and variables.
+    pub fn of(flags: &connect::Flags, variables: &Variables) -> Result<Access> {
         Ok(Access {
             target: flags.resolve(variables, Defaults::with_timeout(CONNECT_TIMEOUT))?,
             as_go_client: false,
@@ -69,36 +70,36 @@ impl Access {
 
 /// Connections, clients, and the number and rate of their requests.
 #[derive(Debug, Clone)]
-pub(crate) struct Plan {
+pub struct Plan {
     /// `host:port` or `https://host:port`
-    pub(crate) endpoints: Vec<String>,
-    pub(crate) access: Access,
+    pub endpoints: Vec<String>,
+    pub access: Access,
     /// Distributed over the endpoints round-robin.
-    pub(crate) conns: usize,
+    pub conns: usize,
     /// Distributed over the connections round-robin; each client has one request in flight.
-    pub(crate) clients: usize,
-    pub(crate) total: u64,
+    pub clients: usize,
+    pub total: u64,
     /// Requests per second of all clients together; `None` for as many as possible.
-    pub(crate) rate: Option<f64>,
+    pub rate: Option<f64>,
 }
 
 /// The requests of a case.
-pub(crate) struct Workload<'a> {
-    pub(crate) name: &'static str,
+pub struct Workload<'a> {
+    pub name: &'static str,
     /// Paths of the gRPC methods, to which [`Call::method`] is an index.
-    pub(crate) methods: &'a [&'static str],
+    pub methods: &'a [&'static str],
     /// Kinds of calls with separate latencies, to which [`Call::kind`] is an index.
-    pub(crate) kinds: &'a [&'static str],
+    pub kinds: &'a [&'static str],
     /// Returns the request with this number for the client with this index.
-    pub(crate) next: &'a mut dyn FnMut(u64, usize) -> Call,
+    pub next: &'a mut dyn FnMut(u64, usize) -> Call,
 }
 
 /// One request.
-pub(crate) struct Call {
-    pub(crate) method: usize,
-    pub(crate) kind: usize,
+pub struct Call {
+    pub method: usize,
+    pub kind: usize,
     /// The message with its gRPC frame header.
-    pub(crate) request: Bytes,
+    pub request: Bytes,
 }
 
 /// A client with one operation in flight.
@@ -120,22 +121,23 @@ pub(crate) struct Done {
 
 /// The measurements of a load.
 #[derive(Debug)]
-pub(crate) struct Outcome {
-    pub(crate) name: &'static str,
+pub struct Outcome {
+    pub name: &'static str,
     /// From the first request to the last response, without the time to connect.
-    pub(crate) elapsed: Duration,
+    pub elapsed: Duration,
     /// Latencies of successful requests in nanoseconds, by kind.
-    pub(crate) kinds: Vec<(&'static str, Histogram<u64>)>,
+    pub kinds: Vec<(&'static str, Histogram<u64>)>,
     /// Number of failed requests by error text.
-    pub(crate) errors: BTreeMap<String, u64>,
+    pub errors: BTreeMap<String, u64>,
     /// Size of all responses.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// CPU time of this process.
-    pub(crate) client_cpu: Duration,
+    pub client_cpu: Duration,
 }
 
 impl Outcome {
-    pub(crate) fn new(name: &'static str, kinds: &[&'static str]) -> Self {
+    /// An outcome without responses, with a histogram for each kind.
+    pub fn new(name: &'static str, kinds: &[&'static str]) -> Self {
         Self {
             name,
             elapsed: Duration::ZERO,
@@ -147,7 +149,7 @@ impl Outcome {
     }
 
     /// The latencies of all kinds together.
-    pub(crate) fn latency(&self) -> Histogram<u64> {
+    pub fn latency(&self) -> Histogram<u64> {
         let mut all = histogram();
         for (_, kind) in &self.kinds {
             all.add(kind).expect("all histograms have the same range");
@@ -185,21 +187,21 @@ fn histogram() -> Histogram<u64> {
 }
 
 /// Runs a load on the current thread until all requests are finished.
-pub(crate) fn run(plan: &Plan, workload: Workload<'_>, show: bool) -> Result<Outcome> {
+pub fn run(plan: &Plan, workload: Workload<'_>, show: bool) -> Result<Outcome> {
     runtime()?.block_on(drive(plan, workload, show))
 }
 
 /// A single-threaded tokio runtime.
-pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
+pub fn runtime() -> Result<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?)
 }
 
 /// By default, an endpoint that does not respond within this time is an error. The load is not moved to the
 /// others, because that would be another measurement.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Opens `count` connections, distributed over the endpoints round-robin, and logs in.
-pub(crate) async fn connect(
+pub async fn connect(
     endpoints: &[String],
     access: &Access,
     count: usize,
@@ -282,7 +284,7 @@ pub(crate) async fn measure(
         start: Instant::now(),
         interval_s: plan.rate.map(f64::recip),
     };
-    let cpu = proc::own_cpu()?;
+    let cpu = cpu::own()?;
     let clients = clients.into_iter().map(|client| work(&shared, &plan.access.target, client));
     let mut clients: FuturesUnordered<_> = clients.collect();
     loop {
@@ -296,7 +298,7 @@ pub(crate) async fn measure(
     let elapsed = shared.start.elapsed();
     let mut outcome = shared.outcome.into_inner();
     outcome.elapsed = elapsed;
-    outcome.client_cpu = proc::own_cpu()?.saturating_sub(cpu);
+    outcome.client_cpu = cpu::own()?.saturating_sub(cpu);
     Ok(outcome)
 }
 

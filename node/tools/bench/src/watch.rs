@@ -21,7 +21,7 @@ use crate::common::{Common, Ready, VALUE_BYTES_MAX};
 use crate::load::{self, Outcome, Plan};
 use crate::methods::PUT;
 use crate::progress::Progress;
-use crate::{proc, random};
+use crate::{cpu, random};
 
 #[derive(Debug, Args)]
 pub(crate) struct WatchLatency {
@@ -53,7 +53,7 @@ pub(crate) struct WatchLatency {
 const WATCHERS_MAX: usize = 1_000_000;
 const PUTS_MAX: usize = 1_000_000_000;
 
-pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
+pub const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// The case fails if an event is missing at this time after the last put.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -62,7 +62,7 @@ const EVENT_TIMEOUT: Duration = Duration::from_secs(20);
 const KINDS: &[&str] =
     &["put", "event after the put was sent", "event after the response to the put"];
 /// The index of the time from a put to an event in [`KINDS`].
-pub(crate) const EVENT: usize = 1;
+pub const EVENT: usize = 1;
 
 pub(crate) fn run(
     flags: &WatchLatency,
@@ -97,7 +97,7 @@ pub(crate) fn run(
             outcome: RefCell::new(Outcome::new("watch-latency", KINDS)),
         };
         ready()?;
-        let cpu = proc::own_cpu()?;
+        let cpu = cpu::own()?;
         let start = Instant::now();
         let receiving = try_join_all(
             open.into_iter()
@@ -129,7 +129,7 @@ pub(crate) fn run(
         }
         let mut outcome = shared.outcome.replace(Outcome::new("", &[]));
         outcome.elapsed = start.elapsed();
-        outcome.client_cpu = proc::own_cpu()?.saturating_sub(cpu);
+        outcome.client_cpu = cpu::own()?.saturating_sub(cpu);
         Ok(outcome)
     })
 }

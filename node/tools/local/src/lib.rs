@@ -2,7 +2,7 @@
 //!
 //! The command starts members of its own program on 127.0.0.1, prints their endpoints, and
 //! supervises them until it receives a signal. The module [`cluster`] starts members of any program
-//! that takes etcd's flags; `quorate bench compare` starts etcd with it, and gives members a slow
+//! that takes etcd's flags; `make bench` starts etcd with it, and gives members a slow
 //! disk with [`slow_sync`].
 //!
 //! ```text

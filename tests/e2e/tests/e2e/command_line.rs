@@ -265,7 +265,6 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
         (&["local", "--members=none"], &[], &["'none' for '--members <N>'", "from 1 to"]),
         (&["bench", "put", "--no-such-flag"], &[], &["--no-such-flag", "--help"]),
         (&["bench", "putt"], &[], &["'putt'", "'put'"]),
-        (&["bench", "compare", "--only=putt"], &[], &["'putt' for '--only <ROW>'", "--help"]),
     ];
     for (words, env, expected) in cases {
         let dir = tempfile::tempdir().expect("the directory can be created");
@@ -285,8 +284,9 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
 fn a_benchmark_that_may_skip_no_row_fails_without_its_tools() {
     let dir = tempfile::tempdir().expect("the directory can be created");
     std::fs::write(dir.path().join("etcd"), "").expect("the directory is writable");
-    let words = ["bench", "compare", "--no-skip", "--dir=data"];
-    let output = run(&words, &[("QUORATE_TOOLS", ".")], dir.path());
+    let mut command = testkit::bench_etcd("compare");
+    command.args(["--no-skip", "--dir=data"]).env("QUORATE_TOOLS", ".").current_dir(dir.path());
+    let output = command.output().expect("the benchmark starts");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{stderr}");
     assert!(stderr.contains("cannot measure ") && stderr.contains("`make tools`"), "{stderr}");

@@ -1,9 +1,7 @@
 //! CPU time of a put, compared with etcd on the same machine at the same time.
 
-use std::process::Command;
-
 /// CPU time per put of three Quorate members divided by that of three etcd 3.7.3 members, with 1000
-/// clients, in the test profile: the median of `quorate bench compare --quick --only put` on two
+/// clients, in the test profile: the median of `bench-etcd compare --quick --only put` on two
 /// cores. Lower it when a change makes puts cheaper.
 const COMMITTED_RATIO: f64 = 0.70;
 
@@ -35,14 +33,14 @@ fn the_cpu_time_per_put_relative_to_etcd_has_not_grown() {
 
 fn measure(etcd: &std::path::Path) -> f64 {
     let dir = tempfile::tempdir().expect("a temporary directory can be created");
-    let output = Command::new(testkit::quorate())
-        .args(["bench", "compare", "--quick", "--only=put", "--json"])
+    let output = testkit::bench_etcd("compare")
+        .args(["--quick", "--only=put", "--json"])
         .arg(format!("--etcd={}", etcd.display()))
         .arg(format!("--dir={}", dir.path().display()))
         // Three members, two ports each.
         .arg(format!("--base-port={}", testkit::ports::consecutive(6)))
         .output()
-        .expect("quorate starts");
+        .expect("the benchmark starts");
     let text = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
     let result: serde_json::Value = serde_json::from_str(&text)

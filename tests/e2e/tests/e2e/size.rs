@@ -425,16 +425,8 @@ fn a_large_list_equals_that_of_etcd() {
 #[test]
 fn the_benchmark_measures_every_figure() {
     let dir = tempfile::tempdir().expect("a directory");
-    let output = Command::new(quorate())
-        .args([
-            "bench",
-            "size",
-            "--without-etcd",
-            "--keys=5000",
-            "--many=2000",
-            "--nodes=2000",
-            "--dir",
-        ])
+    let output = testkit::bench_etcd("size")
+        .args(["--without-etcd", "--keys=5000", "--many=2000", "--nodes=2000", "--dir"])
         .arg(dir.path())
         .arg("--backup-program")
         .arg(quorate().with_file_name("quorate-backup"))

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use super::traffic::{Action, Object, RESOURCES, Traffic};
 use super::{API_SERVERS, EVENT, READ, WRITE};
 use crate::common::Ready;
+use crate::cpu;
 use crate::load::{Outcome, Plan};
-use crate::proc;
 
 /// Those of the case. The program measures from the moment at which a request was due.
 const KINDS: &[&str] = &["write", "read", "event after the write was due"];
@@ -24,7 +24,7 @@ const OVERLOADED: i32 = 3;
 
 /// The error of a load that the cluster did not keep up with.
 #[derive(Debug)]
-pub(crate) struct Overloaded;
+pub struct Overloaded;
 
 impl fmt::Display for Overloaded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -90,7 +90,7 @@ fn describe(traffic: Traffic, from_cache: bool, plan: &Plan) -> Value {
 }
 
 fn converse(child: &mut Child, description: &Value, ready: Ready<'_>) -> Result<Outcome> {
-    let pid = child.id().to_string();
+    let pid = child.id();
     let mut input = child.stdin.take().expect("it is piped");
     let mut answers = BufReader::new(child.stdout.take().expect("it is piped")).lines();
     let mut ask = |message: &Value| -> Result<String> {
@@ -99,13 +99,13 @@ fn converse(child: &mut Child, description: &Value, ready: Ready<'_>) -> Result<
     };
     ask(description)?;
     ready()?;
-    let cpu = proc::cpu(&pid)?;
+    let cpu = cpu::of(pid)?;
     let start = Instant::now();
     let result = ask(&json!(true))?;
 
     let mut outcome = Outcome::new("kubernetes", KINDS);
     outcome.elapsed = start.elapsed();
-    outcome.client_cpu = proc::cpu(&pid)?.saturating_sub(cpu);
+    outcome.client_cpu = cpu::of(pid)?.saturating_sub(cpu);
     let result: Value = serde_json::from_str(&result)?;
     outcome.bytes = result["Bytes"].as_u64().context("its result has no Bytes")?;
     for (kind, name) in [(WRITE, "Writes"), (READ, "Reads"), (EVENT, "Events")] {

@@ -23,7 +23,7 @@ const TIMEOUT_USED_US_MAX: u64 = 5_000;
 /// HPACK cannot replace it by an index.
 pub(super) fn add_timeout(request: &mut Request<()>, number: usize) {
     const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
-    let left = TIMEOUT_US - Random::seeded(number as u64).next() % TIMEOUT_USED_US_MAX;
+    let left = TIMEOUT_US - Random::seeded(number as u64).next_u64() % TIMEOUT_USED_US_MAX;
     let value = HeaderValue::try_from(format!("{left}u")).expect("digits and a letter");
     request.headers_mut().insert(TIMEOUT, value);
 }
@@ -35,7 +35,7 @@ pub(super) fn put(object: Object, number: usize) -> RequestOp {
     let mut value = Vec::with_capacity(size + 8);
     value.extend(number.to_le_bytes());
     while value.len() < size {
-        value.extend_from_slice(&random.next().to_le_bytes());
+        value.extend_from_slice(&random.next_u64().to_le_bytes());
     }
     value.truncate(size);
     RequestOp {

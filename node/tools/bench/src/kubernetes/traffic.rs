@@ -81,7 +81,7 @@ pub(super) struct Traffic {
 const LAST_COMPACTION: f64 = 0.9;
 
 /// Writes per second that one node causes.
-pub(crate) fn writes_per_node() -> f64 {
+pub fn writes_per_node() -> f64 {
     RESOURCES.iter().map(|resource| resource.period_s.recip()).sum()
 }
 
@@ -94,7 +94,7 @@ impl Resource {
 impl Object {
     /// Objects are updated in the order of their numbers, which is not the order of their keys.
     pub(super) fn key(self) -> Bytes {
-        let name = Random::seeded(self.number as u64).next();
+        let name = Random::seeded(self.number as u64).next_u64();
         format!("{}{name:016x}", RESOURCES[self.resource].prefix).into()
     }
 }
@@ -102,7 +102,7 @@ impl Object {
 impl Traffic {
     /// All requests, as a Poisson process: the nodes do not coordinate their requests.
     pub(super) fn schedule(self) -> Vec<Arrival> {
-        let mut random = Random::new();
+        let mut random = Random::default();
         let per_second = self.nodes as f64 * writes_per_node() * (1.0 + self.reads_per_write);
         let compaction_every = self.writes as f64 * LAST_COMPACTION / self.compactions as f64;
         let mut updates = [0; RESOURCES.len()];
@@ -120,7 +120,7 @@ impl Traffic {
                 writes += 1;
                 Action::Update(Object { resource, number })
             } else {
-                let number = random.next() as usize % objects;
+                let number = random.next_u64() as usize % objects;
                 Action::Read(Object { resource, number })
             };
             arrivals.push(Arrival { at, action });

@@ -13,6 +13,7 @@ use api::etcdserverpb::{
     AuthStatusResponse, AuthUserAddRequest, AuthUserAddResponse, AuthUserGrantRoleRequest,
     AuthUserGrantRoleResponse,
 };
+use bench::load::{self, Access};
 use client::Security;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -20,7 +21,6 @@ use rcgen::{
 };
 
 use super::control_plane::{API_SERVER, CONTROLLER_MANAGER};
-use crate::load::{self, Access};
 
 /// Each mode has its own cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,6 +7,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use api::etcdserverpb::{
     MoveLeaderRequest, MoveLeaderResponse, PutRequest, PutResponse, StatusRequest, StatusResponse,
 };
+use bench::kubernetes::go_client::Overloaded;
+use bench::kubernetes::traffic::writes_per_node;
+use bench::load::{self, Access, Outcome};
+use bench::methods::PUT;
 use local::cluster::{Cluster, Options};
 
 use super::control_plane::ControlPlane;
@@ -14,10 +18,6 @@ use super::measure::{Memory, Sample, Seen, Usage};
 use super::mode::{BENCHMARK, KUBE_TRAFFIC, Mode, Setup};
 use super::rows::{self, QUICK_DIVISOR, Row, Unit};
 use super::{Rounds, Settings, Side, TemporaryDir, benchmark, capacity, slow_disk, tools};
-use crate::kubernetes::go_client::Overloaded;
-use crate::kubernetes::traffic::writes_per_node;
-use crate::load::{self, Access, Outcome};
-use crate::methods::PUT;
 
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 const MOVE_LEADER: &str = "/etcdserverpb.Maintenance/MoveLeader";
@@ -196,7 +196,7 @@ impl Run<'_> {
             ready()?;
             benchmark::run(&tools().join(BENCHMARK), &arguments)
         } else {
-            let outcome = crate::case(&arguments)?.run(false, &mut ready);
+            let outcome = bench::run(&arguments, &mut ready);
             outcome.map(|outcome| Seen::of(outcome, row.unit))
         };
         std::thread::sleep(SETTLE_TIME);

@@ -1,4 +1,4 @@
-//! `quorate bench compare`: the same load on three members of etcd and on three of Quorate.
+//! `bench-etcd compare`: the same load on three members of etcd and on three of Quorate.
 //!
 //! ```text
 //!   round 1: etcd  rows …  memory  rows at a fixed rate │ quorate  the same │ round 2: etcd … │ …
@@ -66,7 +66,7 @@ pub(crate) struct Flags {
     /// etcd's executable [default: $QUORATE_TOOLS/etcd or target/tools/etcd]
     #[arg(long, value_name = "FILE")]
     etcd: Option<PathBuf>,
-    /// The executable to compare with etcd [default: this one]
+    /// The executable to compare with etcd [default: quorate next to this one]
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
     /// Where to create the data directories [default: target/bench]
@@ -211,10 +211,7 @@ impl Settings {
             rounds: if flags.quick { 1 } else { flags.rounds },
             quick: flags.quick,
             etcd,
-            quorate: match flags.program {
-                None => std::env::current_exe().context("cannot find this program's own file")?,
-                Some(program) => program,
-            },
+            quorate: program(flags.program)?,
             dir: flags.dir.unwrap_or_else(|| target().join("bench")),
             base_port: cluster::free_block(flags.base_port, MEMBERS)?,
         })
@@ -233,6 +230,21 @@ impl Settings {
             Side::Quorate => &self.quorate,
         }
     }
+}
+
+/// The value of `--program`, or `quorate` of the same build as this executable.
+pub(crate) fn program(flag: Option<PathBuf>) -> Result<PathBuf> {
+    if let Some(program) = flag {
+        return Ok(program);
+    }
+    let own = std::env::current_exe().context("cannot find this program's own file")?;
+    let program = own.with_file_name("quorate");
+    ensure!(
+        program.is_file(),
+        "{} does not exist; build it, as `make bench` does, or specify another executable with --program",
+        program.display()
+    );
+    Ok(program)
 }
 
 /// Cargo's target directory: the one that contains this executable, otherwise `target` in the

@@ -1,9 +1,10 @@
 //! The figures of a row: their names, as the output shows them, and their values in a [`Sample`].
 
+use bench::kubernetes::{EVENT, READ, traffic};
+
 use super::measure::Sample;
 use super::mode::Mode;
 use super::rows::{Row, Unit};
-use crate::kubernetes::{EVENT, READ, traffic};
 
 pub(crate) const CPU: &str = "CPU µs/op";
 pub(crate) const THROUGHPUT: &str = "op/s";

@@ -1,4 +1,4 @@
-//! `quorate bench size`: what a large database, or many of something, costs etcd and Quorate.
+//! `bench-etcd size`: what a large database, or many of something, costs etcd and Quorate.
 //!
 //! The command checks the goals of single runs. One more goal needs two runs: from 1.6 to 16 GB no
 //! time should grow more than elevenfold. That holds with memory for a quarter of the database.
@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 
-use crate::compare::{Side, machine, short, target, tools};
+use crate::compare::{Side, machine, program, short, target, tools};
 use store::Store;
 
 /// The default of `--heartbeat-interval`, which no request should wait longer than.
@@ -59,7 +59,7 @@ pub(crate) struct Flags {
     /// etcd's executable [default: $QUORATE_TOOLS/etcd or target/tools/etcd]
     #[arg(long, value_name = "FILE")]
     etcd: Option<PathBuf>,
-    /// The executable to compare with etcd [default: this one]
+    /// The executable to compare with etcd [default: quorate next to this one]
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
     /// The executable of quorate-backup; with it, the maintenance includes a backup and a restore
@@ -110,7 +110,7 @@ pub(crate) fn main(flags: &Flags) -> Result<()> {
         "{} does not exist; build it with `make tools` or specify another executable with --etcd",
         etcd.display()
     );
-    let quorate = flags.program.clone().map_or_else(std::env::current_exe, Ok)?;
+    let quorate = program(flags.program.clone())?;
     let theirs =
         if flags.without_etcd { Vec::new() } else { measure(flags, Side::Etcd, &etcd, &dir)? };
     let own = measure(flags, Side::Quorate, &quorate, &dir)?;

@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use api::etcdserverpb as pb;
+use bench::kubernetes;
+use bench::random::{self, Random};
 use client::framed;
 
 use super::backup::Backup;
 use super::store::{self, PUT, Store, TXN_OPERATIONS};
 use super::{Figure, Flags, Goal, HEARTBEAT_MS};
 use crate::compare::Side;
-use crate::kubernetes;
-use crate::random::{self, Random};
 
 /// Single puts before each stop, so that the log ends as that of a real member does.
 const UPDATES: u64 = 25_000;
@@ -61,9 +61,9 @@ pub(super) fn starts(store: &mut Store, flags: &Flags) -> Result<[Figure; 4]> {
 
 fn update(store: &Store, flags: &Flags) -> Result<()> {
     let value = random::value(flags.val_size);
-    let mut random = Random::new();
+    let mut random = Random::default();
     store.load(PUT, UPDATES.min(flags.keys), 100, &mut |_| {
-        framed(&store::put(random.next() % flags.keys, &value, 0))
+        framed(&store::put(random.next_u64() % flags.keys, &value, 0))
     })
 }
 

@@ -1,9 +1,9 @@
 //! The search for the largest number of nodes whose traffic a cluster carries.
 
 use anyhow::Result;
+use bench::kubernetes::EVENT;
 
 use super::measure::Sample;
-use crate::kubernetes::EVENT;
 
 /// A load is carried if 99 % of the writes, and of the events, take at most this long.
 const P99_MS_MAX: f64 = 50.0;

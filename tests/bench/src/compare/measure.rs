@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use bench::load::Outcome;
+use bench::{kubernetes, watch};
 use hdrhistogram::Histogram;
 use local::cluster::Cluster;
 
 use super::rows::Unit;
-use crate::load::Outcome;
 use crate::proc::{self, ThreadUse};
-use crate::{kubernetes, watch};
 
 /// The sum of all members' counters at one moment.
 #[derive(Debug, Clone)]

@@ -254,8 +254,7 @@ mod tests {
                 if row.mode == Mode::GoKubernetes {
                     arguments.push("--go-client=kubetraffic".to_owned());
                 }
-                let case = crate::case(&arguments).unwrap();
-                case.plan(&connect::Variables::default()).unwrap().total
+                bench::total(&arguments).unwrap()
             });
             assert_eq!(whole, quick * u64::from(QUICK_DIVISOR), "{}", row.name);
             let other = row.without_auth.map(|name| {

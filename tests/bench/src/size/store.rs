@@ -1,4 +1,4 @@
-//! The members that one part of `bench size` runs on.
+//! The members that one part of `size` runs on.
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -7,6 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use api::etcdserverpb as pb;
+use bench::load::{self, Access, Call, Plan, Workload};
+use bench::methods::{RANGE, TXN};
+use bench::random;
 use bytes::Bytes;
 use client::{Connection, framed};
 use local::cluster::{Cluster, Member, Options, free_block};
@@ -14,9 +17,7 @@ use prost::Message;
 
 use super::Flags;
 use crate::compare::{Side, TemporaryDir};
-use crate::load::{self, Access, Call, Plan, Workload};
-use crate::methods::{RANGE, TXN};
-use crate::{proc, random};
+use crate::proc;
 
 pub(super) const PUT: &str = "/etcdserverpb.KV/Put";
 pub(super) const PREFIX: &str = "/bench/size/objects/";

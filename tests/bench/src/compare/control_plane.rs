@@ -7,13 +7,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use api::etcdserverpb::{RangeRequest, RangeResponse};
+use bench::load::{self, Access};
+use bench::methods::RANGE;
 use client::Security;
 use local::cluster::{Member, free_block};
 use rcgen::{KeyPair, PublicKeyData as _};
 use serde_json::json;
-
-use crate::load::{self, Access};
-use crate::methods::RANGE;
 
 pub(super) const API_SERVER: &str = "kube-apiserver";
 pub(super) const CONTROLLER_MANAGER: &str = "kube-controller-manager";

@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use api::etcdserverpb as pb;
+use bench::load::{self, Access};
+use bench::methods::RANGE;
+use bench::watch::WATCH;
 use bytes::Bytes;
 use client::{Connection, Exchange, framed};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::store::{self, POLL, PREFIX, PREFIX_END, PUT, Store};
 use super::{Figure, Goal, HEARTBEAT_MS};
-use crate::load::{self, Access};
-use crate::methods::RANGE;
-use crate::watch::WATCH;
 
 type Case = fn(&Store, u64) -> Result<[Figure; 3]>;
 
