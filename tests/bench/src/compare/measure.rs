@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use bench::load::Outcome;
-use bench::{kubernetes, watch};
+use bench::{cpu, kubernetes, watch};
 use hdrhistogram::Histogram;
 use local::cluster::Cluster;
 
@@ -83,11 +83,11 @@ pub(crate) struct Memory {
     pub(crate) resident: f64,
 }
 
-fn pids(cluster: &Cluster) -> impl Iterator<Item = Result<String>> {
-    cluster.members.iter().map(|member| {
-        let pid = member.pid().with_context(|| format!("{} has exited", member.name))?;
-        Ok(pid.to_string())
-    })
+fn pids(cluster: &Cluster) -> impl Iterator<Item = Result<u32>> {
+    cluster
+        .members
+        .iter()
+        .map(|member| member.pid().with_context(|| format!("{} has exited", member.name)))
 }
 
 impl Usage {
@@ -97,9 +97,9 @@ impl Usage {
         for pid in pids(cluster) {
             let pid = pid?;
             sum.members += 1;
-            sum.cpu += proc::cpu(&pid)?;
-            sum.written += proc::written(&pid)?;
-            for (name, used) in proc::threads(&pid)? {
+            sum.cpu += cpu::of(pid)?;
+            sum.written += proc::written(pid)?;
+            for (name, used) in proc::threads(pid)? {
                 let all = sum.threads.entry(name).or_default();
                 all.cpu += used.cpu;
                 all.wakes += used.wakes;
@@ -115,7 +115,8 @@ impl Usage {
             |usage: &Self| usage.threads.values().map(|thread| thread.cpu).sum::<Duration>();
         let rounded = after.cpu.saturating_sub(self.cpu);
         let exact = of_threads(after).saturating_sub(of_threads(self));
-        let complete = exact.abs_diff(rounded) <= proc::CPU_ERROR_MAX * self.members;
+        // Each member has a user time and a system time.
+        let complete = exact.abs_diff(rounded) <= 2 * cpu::tick() * self.members;
         if complete { exact } else { rounded }
     }
 
@@ -186,7 +187,7 @@ impl Memory {
     pub(crate) fn of(cluster: &Cluster) -> Result<Self> {
         let mut sum = Self { anonymous: 0.0, resident: 0.0 };
         for pid in pids(cluster) {
-            let (anonymous, resident) = proc::memory(&pid?)?;
+            let (anonymous, resident) = proc::memory(pid?)?;
             sum.anonymous += anonymous as f64;
             sum.resident += resident as f64;
         }

@@ -1,8 +1,8 @@
 //! Formats a comparison as text or JSON.
 
-use std::fs;
 use std::path::Path;
 
+use procfs::{CpuInfo, Current as _, LoadAverage, Meminfo};
 use serde_json::{Value, json};
 
 use super::figures::ANSWER_BYTES;
@@ -216,35 +216,30 @@ pub(crate) fn short(value: f64) -> String {
 
 /// Properties of the machine that influence the figures.
 pub(crate) fn machine(dir: &Path) -> Vec<(&'static str, String)> {
-    let first = |file: &str, name: &str| {
-        let text = fs::read_to_string(file).ok()?;
-        let line = text.lines().find(|line| line.starts_with(name))?;
-        Some(line.split_once(':').map_or(line, |(_, value)| value).trim().to_owned())
-    };
-    let unknown = || "unknown".to_owned();
-    let cores =
-        std::thread::available_parallelism().map_or_else(|_| unknown(), |cores| cores.to_string());
-    vec![
-        ("processor", first("/proc/cpuinfo", "model name").unwrap_or_else(unknown)),
-        ("cores", cores),
-        ("memory", first("/proc/meminfo", "MemTotal").unwrap_or_else(unknown)),
-        ("kernel", first("/proc/sys/kernel/osrelease", "").unwrap_or_else(unknown)),
-        ("disk", filesystem(dir).unwrap_or_else(unknown)),
-        ("load average", first("/proc/loadavg", "").unwrap_or_else(unknown)),
-    ]
+    let processor = CpuInfo::current().ok().and_then(|info| info.model_name(0).map(str::to_owned));
+    let cores = std::thread::available_parallelism().map(|cores| cores.to_string());
+    let memory = Meminfo::current().map(|info| format!("{:.1} GB", info.mem_total as f64 / 1e9));
+    let kernel = procfs::KernelVersion::current()
+        .map(|version| format!("{}.{}.{}", version.major, version.minor, version.patch));
+    let load =
+        LoadAverage::current().map(|load| format!("{} {} {}", load.one, load.five, load.fifteen));
+    let properties = [
+        ("processor", processor),
+        ("cores", cores.ok()),
+        ("memory", memory.ok()),
+        ("kernel", kernel.ok()),
+        ("disk", filesystem(dir)),
+        ("load average", load.ok()),
+    ];
+    properties.map(|(name, value)| (name, value.unwrap_or_else(|| "unknown".to_owned()))).into()
 }
 
 /// The type of the file system that contains a directory. It is shown because fdatasync costs
 /// nothing on tmpfs.
 fn filesystem(dir: &Path) -> Option<String> {
     let dir = std::path::absolute(dir).ok()?;
-    let mounts = fs::read_to_string("/proc/mounts").ok()?;
-    let holding = mounts.lines().filter_map(|line| {
-        let mut fields = line.split_whitespace().skip(1);
-        let point = fields.next()?;
-        let kind = fields.next()?;
-        dir.starts_with(point).then_some((point.len(), kind))
-    });
+    let mounts = procfs::mounts().ok()?.into_iter();
+    let holding = mounts.filter(|mount| dir.starts_with(&mount.fs_file));
     // Of several mounts on the same path, the last one is visible.
-    holding.max_by_key(|(length, _)| *length).map(|(_, kind)| kind.to_owned())
+    holding.max_by_key(|mount| mount.fs_file.len()).map(|mount| mount.fs_vfstype)
 }

@@ -209,7 +209,7 @@ impl Store {
             let sampler = scope.spawn(move || {
                 let mut most = 0;
                 loop {
-                    let samples = pids.iter().filter_map(|pid| proc::memory(&pid.to_string()).ok());
+                    let samples = pids.iter().filter_map(|pid| proc::memory(*pid).ok());
                     most = samples.fold(most, |most, (anonymous, _)| most.max(anonymous));
                     if ended.recv_timeout(4 * POLL) != Err(RecvTimeoutError::Timeout) {
                         return most as f64 / 1e6;
