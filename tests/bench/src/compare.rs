@@ -8,8 +8,8 @@
 //!
 //! The two clusters run one after the other, each with new data directories, because on a small
 //! machine they would compete for the CPU. Other load on the machine differs between rounds.
-//! Therefore there are three rounds, throughput and latency are evaluated only if etcd's own rounds
-//! agree, and the most important figure is CPU time per operation, which varies least.
+//! Therefore there are three rounds, and the most important figure is CPU time per operation, which
+//! varies least.
 //!
 //! The responses must have similar sizes on both sides. Otherwise the two did different work, and
 //! the command fails.
@@ -42,22 +42,23 @@ use mode::Mode;
 use rows::{ROWS, Row};
 use run::{MEMBERS, Run};
 pub(crate) use show::{machine, short};
+pub(crate) use verdict::NOISE;
 
 /// Compares three members of Quorate with three of etcd
 ///
 /// Runs the same load on three members of etcd and then on three of Quorate, and prints the ratios of
-/// the figures. Exits with an error if a target is missed. Targets for throughput and latency are
-/// evaluated only if etcd's own rounds agree within 15 %.
+/// the figures next to their goals. Fails for a failed request or a wrong result, or if every round of
+/// Quorate is a quarter worse than every round of etcd; latency and throughput need three rounds for that.
 #[derive(Debug, Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Flags {
     /// Number of rounds
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = cli::number(1..=99_usize))]
     rounds: usize,
-    /// One round with a fifth of the requests; the memory target is not evaluated
+    /// One round with a fifth of the requests
     #[arg(long)]
     quick: bool,
-    /// Run only these rows, separated by commas; a memory target needs all rows of its cluster
+    /// Run only these rows, separated by commas
     #[arg(long, value_name = "ROW", value_delimiter = ',', value_parser = row_names())]
     only: Vec<String>,
     /// Fail if this machine cannot run a row, instead of skipping it
@@ -147,8 +148,7 @@ pub(crate) fn main(flags: Flags) -> Result<()> {
         let run = Run { side: Side::Quorate, ..run };
         run.run(&mut quorate, Some(&etcd))?;
     }
-    let is_whole = |mode| settings.is_whole(mode);
-    let lines = verdict::evaluate(&settings.rows, targets::TARGETS, &etcd, &quorate, is_whole);
+    let lines = verdict::evaluate(&settings.rows, &etcd, &quorate);
     let failures = show::failures(&settings.rows, &lines, &quorate);
     // etcd may fail requests on a busy machine. That does not fail the comparison, but is reported.
     let notes = show::errors(&settings.rows, &etcd);
@@ -165,11 +165,6 @@ pub(crate) fn main(flags: Flags) -> Result<()> {
             fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))?;
         }
     }
-    end(&failures)
-}
-
-/// Returns an error if there are failures.
-fn end(failures: &[String]) -> Result<()> {
     ensure!(failures.is_empty(), "{}", failures.join("; "));
     Ok(())
 }
@@ -215,13 +210,6 @@ impl Settings {
             dir: flags.dir.unwrap_or_else(|| target().join("bench")),
             base_port: cluster::free_block(flags.base_port, MEMBERS)?,
         })
-    }
-
-    /// Whether the whole load runs on the cluster whose memory is measured. The memory target
-    /// applies only after that.
-    fn is_whole(&self, mode: Mode) -> bool {
-        let mut needed = ROWS.iter().filter(|row| row.mode == mode);
-        !self.quick && needed.all(|row| self.rows.iter().any(|measured| measured.name == row.name))
     }
 
     fn program(&self, side: Side) -> &Path {

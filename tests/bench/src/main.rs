@@ -11,8 +11,8 @@
 //!           ├── slow_disk, control_plane   delayed syncs of the members; a real API server on them
 //!           ├── measure   CPU time, memory and written bytes of the members, from /proc
 //!           ├── figures   what is reported of each row
-//!           ├── targets   goals and limits of the figures
-//!           └── verdict   medians, ratios, and whether the targets are met
+//!           ├── targets   the goals of the figures
+//!           └── verdict   medians, ratios, and whether Quorate is worse than etcd
 //! ```
 //!
 //! The program links the load generator, but no part of the member, which it starts as a process.

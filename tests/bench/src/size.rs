@@ -1,6 +1,6 @@
 //! `bench-etcd size`: what a large database, or many of something, costs etcd and Quorate.
 //!
-//! The command checks the goals of single runs. One more goal needs two runs: from 1.6 to 16 GB no
+//! The command prints the goals of single runs. One more goal needs two runs: from 1.6 to 16 GB no
 //! time should grow more than elevenfold. That holds with memory for a quarter of the database.
 //! Without a limit, the hash and the learner miss it if only the smaller file stays in the page
 //! cache. `docs/reference/large-databases.md` has the figures.
@@ -17,16 +17,21 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 
-use crate::compare::{Side, machine, program, short, target, tools};
+use crate::compare::{NOISE, Side, machine, program, short, target, tools};
 use store::Store;
 
 /// The default of `--heartbeat-interval`, which no request should wait longer than.
 const HEARTBEAT_MS: f64 = 100.0;
 
+/// Seconds or MB by which a figure may exceed etcd's in addition to [`NOISE`]. The start of a small
+/// database is mostly the wait for an election, which takes a random part of a second.
+const SLACK: f64 = 1.0;
+
 /// Compares Quorate with etcd on a large database, and with many watchers, leases and keys
 ///
 /// Measures the starts of a member and its memory, and then each kind of maintenance under
 /// the traffic of Kubernetes. The disk needs the size of the database for each member, and once more.
+/// Fails for a wrong result, or if a start, a learner or the memory is clearly worse than with etcd.
 #[derive(Debug, Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Flags {
@@ -122,11 +127,15 @@ pub(crate) fn main(flags: &Flags) -> Result<()> {
         writeln!(text, "{name}: {value}")?;
     }
     writeln!(text, "\n{:48}{:>9}{:>9}{:>8}  goal", "", "quorate", "etcd", "ratio")?;
+    let mut failures = Vec::new();
     for figure in &own {
-        let theirs = theirs.iter().find(|other| other.name == figure.name);
-        writeln!(text, "{}", figure.row(theirs.map(|other| other.value)).trim_end())?;
+        let theirs = theirs.iter().find(|other| other.name == figure.name).map(|other| other.value);
+        writeln!(text, "{}", figure.row(theirs).trim_end())?;
+        failures.extend(figure.failure(theirs));
     }
-    Ok(io::stdout().write_all(text.as_bytes())?)
+    io::stdout().write_all(text.as_bytes())?;
+    ensure!(failures.is_empty(), "{}", failures.join("; "));
+    Ok(())
 }
 
 fn measure(flags: &Flags, side: Side, program: &Path, dir: &Path) -> Result<Vec<Figure>> {
@@ -157,10 +166,22 @@ impl Figure {
         Figure { name, value, goal }
     }
 
+    /// Only the figures whose goal is a ratio are compared with etcd's. The others are single
+    /// requests, which one stall of the machine decides, or work that Quorate paces on purpose.
+    fn failure(&self, theirs: Option<f64>) -> Option<String> {
+        let name = self.name.trim_start();
+        if self.value.is_nan() {
+            return Some(format!("{name}: the measurement has failed; its error is above"));
+        }
+        let theirs = theirs.filter(|_| matches!(self.goal, Goal::Ratio(_)))?;
+        (self.value > theirs * NOISE + SLACK)
+            .then(|| format!("{name}: {}, and {} with etcd", short(self.value), short(theirs)))
+    }
+
     fn row(&self, theirs: Option<f64>) -> String {
         let cell = |value: f64| if value.is_nan() { "failed".to_owned() } else { short(value) };
         let ratio = theirs.map(|theirs| self.value / theirs).filter(|ratio| ratio.is_finite());
-        let verdict = |is_met| if is_met { "met" } else { "MISSED" };
+        let verdict = |is_met| if is_met { "met" } else { "not met" };
         let goal = match (self.goal, ratio) {
             (Goal::Ratio(goal), Some(ratio)) => format!("{goal}x, {}", verdict(ratio <= goal)),
             (Goal::AtMost(goal), _) => format!("{}, {}", short(goal), verdict(self.value <= goal)),
@@ -181,14 +202,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_a_failed_measurement_or_a_figure_worse_than_etcds_fails() {
+        let failure = |value, goal, theirs| Figure::new("a", value, goal).failure(theirs);
+        let ratio = Goal::Ratio(0.1);
+        assert_eq!(failure(14.0, ratio, Some(10.0)).unwrap(), "a: 14.0, and 10.0 with etcd");
+        assert!(failure(f64::NAN, Goal::None, None).unwrap().contains("has failed"));
+        assert_eq!(failure(13.0, ratio, Some(10.0)), None);
+        assert_eq!(failure(0.9, ratio, Some(0.1)), None);
+        assert_eq!(failure(14.0, ratio, Some(f64::NAN)), None);
+        assert_eq!(failure(500.0, Goal::AtMost(100.0), Some(10.0)), None);
+    }
+
+    #[test]
     fn a_failed_measurement_misses_its_goal() {
         let row = |value, goal, theirs| {
             let row = Figure::new("a", value, goal).row(theirs);
             row.split_whitespace().collect::<Vec<_>>().join(" ")
         };
         assert_eq!(row(1.0, Goal::Ratio(0.5), Some(4.0)), "a 1.00 4.00 0.25x 0.5x, met");
-        assert_eq!(row(3.0, Goal::Ratio(0.5), Some(4.0)), "a 3.00 4.00 0.75x 0.5x, MISSED");
+        assert_eq!(row(3.0, Goal::Ratio(0.5), Some(4.0)), "a 3.00 4.00 0.75x 0.5x, not met");
         assert_eq!(row(1.0, Goal::Ratio(0.5), Some(f64::NAN)), "a 1.00 failed");
-        assert_eq!(row(f64::NAN, Goal::AtMost(100.0), None), "a failed 100, MISSED");
+        assert_eq!(row(f64::NAN, Goal::AtMost(100.0), None), "a failed 100, not met");
     }
 }

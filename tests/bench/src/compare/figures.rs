@@ -37,9 +37,29 @@ pub(crate) const WRITTEN_PER_SECOND: &str = "written kB/s";
 pub(crate) const ANONYMOUS: &str = "anonymous MB";
 pub(crate) const RESIDENT: &str = "resident MB";
 
-/// The figures that other load on the machine changes least. Their targets always apply.
-pub(crate) const STEADY: [&str; 6] =
-    [CPU, CPU_AT_RATE, CPU_PER_WRITE, CPU_PER_EVENT, CPU_PER_SECOND, NODES_PER_CORE];
+/// What a figure shows about which program is better.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// Less is better, and other load on the machine changes it little.
+    Cost,
+    /// Less is better, and one stall of the machine can multiply it.
+    Latency,
+    /// More is better, and one stall of the machine can divide it.
+    Speed,
+    /// Neither: both programs write and answer the same bytes, and the rest is derived from a cost.
+    Neutral,
+}
+
+pub(crate) fn kind(figure: &str) -> Kind {
+    match figure {
+        CPU | CPU_AT_RATE | CPU_PER_WRITE | CPU_PER_EVENT | CPU_PER_SECOND => Kind::Cost,
+        ANONYMOUS | RESIDENT => Kind::Cost,
+        P50 | P99 | P50_AT_RATE | P99_AT_RATE => Kind::Latency,
+        WRITE_P50 | WRITE_P99 | READ_P50 | READ_P99 | WATCH_P50 | WATCH_P99 => Kind::Latency,
+        THROUGHPUT | NODES => Kind::Speed,
+        _ => Kind::Neutral,
+    }
+}
 
 /// A name, and the function that returns the value.
 pub(crate) type Figure = (&'static str, fn(&Sample) -> f64);

@@ -74,16 +74,16 @@ fn find<'a>(row: &'a [Line], figure: &str) -> Option<&'a Line> {
 fn cell(line: &Line) -> String {
     let etcd = short(line.etcd.median);
     let quorate = short(line.quorate.median);
-    format!("{etcd} → {quorate} ({:.2}x)", line.ratio)
+    format!("{etcd} → {quorate} ({:.2}x)", line.ratio())
 }
 
 /// A horizontal bar for each ratio of CPU time or memory, and a line at etcd's value.
 pub(crate) fn chart(lines: &[Line]) -> String {
     // A short load can cost etcd less than one tick of the CPU clock, which gives no ratio.
     let shown = |line: &&Line| {
-        line.ratio.is_finite() && BARS.iter().any(|bar| bar.0.contains(&line.figure))
+        line.ratio().is_finite() && BARS.iter().any(|bar| bar.0.contains(&line.figure))
     };
-    let ratios = lines.iter().filter(shown).map(|line| line.ratio);
+    let ratios = lines.iter().filter(shown).map(|line| line.ratio());
     let length_of_etcd = BAR_LENGTH_MAX / ratios.fold(1.0, f64::max);
 
     let title = "Quorate's cost per operation and its memory, relative to etcd (shorter is better)";
@@ -102,8 +102,8 @@ pub(crate) fn chart(lines: &[Line]) -> String {
             let Some(line) = line.filter(shown) else {
                 continue;
             };
-            let length = line.ratio * length_of_etcd;
-            let ratio = format!("{:.2}x", line.ratio);
+            let length = line.ratio() * length_of_etcd;
+            let ratio = format!("{:.2}x", line.ratio());
             body += &rectangle(BARS_LEFT, y, length, colour);
             body += &label(BARS_LEFT + length + 5.0, y + 12.0, "start", &ratio);
             y += BAR_HEIGHT;
@@ -136,19 +136,11 @@ fn label(x: f64, y: f64, anchor: &str, text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::verdict::{Spread, Verdict};
+    use super::super::verdict::Spread;
     use super::*;
 
     fn line(row: &'static str, figure: &'static str, etcd: f64, quorate: f64) -> Line {
-        Line {
-            row,
-            figure,
-            etcd: Spread::of(vec![etcd]),
-            quorate: Spread::of(vec![quorate]),
-            ratio: quorate / etcd,
-            target: None,
-            verdict: Verdict::None,
-        }
+        Line { row, figure, etcd: Spread::of(vec![etcd]), quorate: Spread::of(vec![quorate]) }
     }
 
     #[test]

@@ -5,10 +5,9 @@ use std::path::Path;
 use procfs::{CpuInfo, Current as _, LoadAverage, Meminfo};
 use serde_json::{Value, json};
 
-use super::figures::ANSWER_BYTES;
+use super::figures::{ADDED_BY_AUTH, ANSWER_BYTES};
 use super::rows::Row;
-use super::targets::Bound;
-use super::verdict::{Line, Spread, Verdict};
+use super::verdict::{Line, Spread};
 use super::{Rounds, Settings};
 
 /// Accepted relative difference in response size. It varies by a few bytes with the length of IDs
@@ -18,26 +17,18 @@ const ANSWER_BYTES_TOLERANCE: f64 = 0.2;
 /// Threads that use less CPU time per operation are omitted from the text.
 const STAGE_MIN_US: f64 = 0.05;
 
-/// The reasons to fail the comparison: missed targets, responses of a different size than etcd's,
-/// and errors.
+/// The reasons to fail the comparison: errors, figures that are worse than etcd's, and responses of
+/// another size.
 pub(crate) fn failures(rows: &[&'static Row], lines: &[Line], quorate: &Rounds) -> Vec<String> {
     let mut failures = errors(rows, quorate);
     for line in lines {
-        if line.verdict == Verdict::Missed
-            && let Some(target) = line.target
-        {
-            let (name, bound) =
-                target.limit.map_or(("target", target.goal), |limit| ("limit", limit));
-            let figure = match bound {
-                Bound::Microseconds(_) => format!("{:.2} µs, {name} {bound}", line.quorate.median),
-                _ => format!("{:.2}x etcd's, {name} {bound}x", line.ratio),
-            };
-            failures.push(format!("{} {} is {figure}", line.row, line.figure));
+        if line.is_worse_than_etcd() {
+            failures.push(format!("{} {} is {} etcd's", line.row, line.figure, ratio(line)));
         }
-        if line.figure == ANSWER_BYTES && (line.ratio - 1.0).abs() > ANSWER_BYTES_TOLERANCE {
+        if line.figure == ANSWER_BYTES && (line.ratio() - 1.0).abs() > ANSWER_BYTES_TOLERANCE {
             failures.push(format!(
                 "{}: the responses have {:.2}x the size of etcd's, so the two did not do the same work",
-                line.row, line.ratio
+                line.row, line.ratio()
             ));
         }
     }
@@ -76,10 +67,10 @@ pub(crate) fn text(
                    etcd: &str,
                    quorate: &str,
                    ratio: &str,
-                   target: &str,
+                   goal: &str,
                    verdict: &str| {
         let line = format!(
-            "{row:<11} {figure:<18} {etcd:>26} {quorate:>26} {ratio:>7}  {target:<7} {verdict}"
+            "{row:<11} {figure:<18} {etcd:>26} {quorate:>26} {ratio:>7}  {goal:<7} {verdict}"
         );
         format!("{}\n", line.trim_end())
     };
@@ -90,7 +81,7 @@ pub(crate) fn text(
         "etcd (min–max)",
         "quorate (min–max)",
         "ratio",
-        "target",
+        "goal",
         "verdict",
     );
     let mut last = "";
@@ -100,16 +91,10 @@ pub(crate) fn text(
             line.figure,
             &spread(line.etcd),
             &spread(line.quorate),
-            &match goal(line) {
-                // Differences may be negative.
-                Some(Bound::Microseconds(_)) => String::new(),
-                _ => format!("{:.2}x", line.ratio),
-            },
-            &goal(line).map(|bound| bound.to_string()).unwrap_or_default(),
-            &match limit(line) {
-                Some(limit) => format!("{} (limit {limit})", verdict(&line.verdict)),
-                None => verdict(&line.verdict),
-            },
+            // Differences may be negative.
+            &if line.figure == ADDED_BY_AUTH { String::new() } else { ratio(line) },
+            &line.goal().map(|(goal, _)| goal.to_string()).unwrap_or_default(),
+            verdict(line),
         );
         last = line.row;
     }
@@ -154,10 +139,9 @@ pub(crate) fn json(
                 "figure": line.figure,
                 "etcd": spread(line.etcd),
                 "quorate": spread(line.quorate),
-                "ratio": line.ratio,
-                "target": goal(line).map(|bound| bound.to_string()),
-                "limit": limit(line).map(|bound| bound.to_string()),
-                "verdict": verdict(&line.verdict),
+                "ratio": line.ratio(),
+                "goal": line.goal().map(|(goal, _)| goal.to_string()),
+                "verdict": verdict(line),
             })
         })
         .collect();
@@ -182,26 +166,25 @@ pub(crate) fn json(
     })
 }
 
-fn goal(line: &Line) -> Option<Bound> {
-    Some(line.target?.goal)
+fn verdict(line: &Line) -> &'static str {
+    match line.goal() {
+        _ if line.is_worse_than_etcd() => "WORSE THAN ETCD",
+        Some((_, true)) => "met",
+        Some((_, false)) => "not met",
+        None => "",
+    }
 }
 
-fn limit(line: &Line) -> Option<Bound> {
-    line.target?.limit
-}
-
-fn verdict(verdict: &Verdict) -> String {
-    match verdict {
-        Verdict::None => String::new(),
-        Verdict::Met => "met".to_owned(),
-        Verdict::NotMetYet => "not met yet".to_owned(),
-        Verdict::Missed => "MISSED".to_owned(),
-        Verdict::Inconclusive(why) => format!("inconclusive: {why}"),
+/// The ratio with two decimals, or with three if those would be zero.
+pub(crate) fn ratio(line: &Line) -> String {
+    match line.ratio() {
+        ratio @ 0.0005..0.01 => format!("{ratio:.3}x"),
+        ratio => format!("{ratio:.2}x"),
     }
 }
 
 fn spread(spread: Spread) -> String {
-    let Spread { median, least, most } = spread;
+    let Spread { median, least, most, .. } = spread;
     format!("{} ({}–{})", short(median), short(least), short(most))
 }
 

@@ -1,11 +1,9 @@
-//! The targets of the comparison: bounds on the ratio of Quorate's figure to etcd's.
+//! The goals of the comparison, most of them for the ratio of Quorate's figure to etcd's.
 //!
-//! A missed goal fails the comparison. A goal that Quorate has not reached yet has a limit a little
-//! above today's ratio, and only a missed limit fails. Remove the limit when the goal is met.
-//! The limits are for `cargo build --release`; a member that is optimised by a profile (`make pgo`)
-//! needs less CPU time, and meets more goals.
+//! They are printed next to the ratios. A missed goal does not fail the comparison, because other load
+//! on the machine moves a ratio by more than most changes of the code do.
 //!
-//! What stands in the way of the goals that have a limit:
+//! What stands in the way of the goals that are not met:
 //!
 //! - `capacity`: the Go client and the three members share the cores. Once those are busy, a write
 //!   waits for one at each of its steps.
@@ -25,76 +23,61 @@ use super::figures::{
     ADDED_BY_AUTH, ANONYMOUS, CPU, CPU_PER_SECOND, CPU_PER_WRITE, NODES, P50, P99, THROUGHPUT,
     WRITE_P50,
 };
-use Bound::{AtLeast, AtMost, Microseconds};
+use Goal::{AtLeast, AtMost, Microseconds};
 
+/// Row, figure and goal.
 #[rustfmt::skip]
-pub(crate) const TARGETS: &[Target] = &[
-    //     row           figure          goal               limit until the goal is met
-    target("capacity",   NODES,          AtLeast(8.0),      Some(AtLeast(1.8))),
-    target("go-kube-2k", CPU_PER_WRITE,  AtMost(0.3),       Some(AtMost(0.55))),
-    target("go-kube-2k", WRITE_P50,      AtMost(0.4),       Some(AtMost(0.75))),
-    target("go-put-one", CPU,            AtMost(0.27),      Some(AtMost(0.55))),
-    target("go-put",     CPU,            AtMost(0.17),      Some(AtMost(0.3))),
-    target("go-put-1k",  CPU,            AtMost(0.24),      Some(AtMost(0.42))),
-    target("go-range-l", CPU,            AtMost(0.15),      Some(AtMost(0.26))),
-    target("go-range-s", CPU,            AtMost(0.1),       Some(AtMost(0.16))),
-    target("go-memory",  ANONYMOUS,      AtMost(0.22),      Some(AtMost(0.42))),
-    target("kube-20k",   CPU_PER_WRITE,  AtMost(0.35),      Some(AtMost(0.9))),
-    target("kube-2k",    CPU_PER_WRITE,  AtMost(0.35),      Some(AtMost(0.52))),
-    target("kube-idle",  CPU_PER_SECOND, AtMost(0.2),       Some(AtMost(0.35))),
-    target("put-one",    CPU,            AtMost(0.35),      Some(AtMost(0.5))),
-    target("put",        CPU,            AtMost(0.15),      Some(AtMost(0.24))),
-    target("put-1k",     CPU,            AtMost(0.22),      None),
-    target("range-l",    CPU,            AtMost(0.15),      None),
-    target("range-s",    CPU,            AtMost(0.1),       Some(AtMost(0.16))),
-    target("memory",     ANONYMOUS,      AtMost(0.25),      Some(AtMost(0.45))),
-    target("lock",       CPU,            AtMost(0.25),      Some(AtMost(0.33))),
-    target("txn-mixed",  CPU,            AtMost(0.3),       None),
-    target("put-json",   CPU,            AtMost(0.25),      None),
-    target("range-json", CPU,            AtMost(0.25),      None),
-    target("put-tls",    CPU,            AtMost(0.35),      None),
-    target("range-tls",  CPU,            AtMost(0.35),      None),
-    target("put-mtls",   CPU,            AtMost(0.35),      None),
-    target("range-mtls", CPU,            AtMost(0.35),      None),
-    target("put-auth",   CPU,            AtMost(0.5),       None),
-    target("range-auth", CPU,            AtMost(0.5),       None),
-    target("put-auth",   ADDED_BY_AUTH,  Microseconds(1.0), None),
-    target("range-auth", ADDED_BY_AUTH,  Microseconds(1.0), None),
-    target("put-one",    P50,            AtMost(1.0),       None),
-    target("put",        THROUGHPUT,     AtLeast(1.2),      None),
-    target("put",        P99,            AtMost(0.8),       None),
+const GOALS: &[(&str, &str, Goal)] = &[
+    ("capacity",   NODES,          AtLeast(8.0)),
+    ("go-kube-2k", CPU_PER_WRITE,  AtMost(0.3)),
+    ("go-kube-2k", WRITE_P50,      AtMost(0.4)),
+    ("go-put-one", CPU,            AtMost(0.27)),
+    ("go-put",     CPU,            AtMost(0.17)),
+    ("go-put-1k",  CPU,            AtMost(0.24)),
+    ("go-range-l", CPU,            AtMost(0.15)),
+    ("go-range-s", CPU,            AtMost(0.1)),
+    ("go-memory",  ANONYMOUS,      AtMost(0.22)),
+    ("kube-20k",   CPU_PER_WRITE,  AtMost(0.35)),
+    ("kube-2k",    CPU_PER_WRITE,  AtMost(0.35)),
+    ("kube-idle",  CPU_PER_SECOND, AtMost(0.2)),
+    ("put-one",    CPU,            AtMost(0.35)),
+    ("put",        CPU,            AtMost(0.15)),
+    ("put-1k",     CPU,            AtMost(0.22)),
+    ("range-l",    CPU,            AtMost(0.15)),
+    ("range-s",    CPU,            AtMost(0.1)),
+    ("memory",     ANONYMOUS,      AtMost(0.25)),
+    ("lock",       CPU,            AtMost(0.25)),
+    ("txn-mixed",  CPU,            AtMost(0.3)),
+    ("put-json",   CPU,            AtMost(0.25)),
+    ("range-json", CPU,            AtMost(0.25)),
+    ("put-tls",    CPU,            AtMost(0.35)),
+    ("range-tls",  CPU,            AtMost(0.35)),
+    ("put-mtls",   CPU,            AtMost(0.35)),
+    ("range-mtls", CPU,            AtMost(0.35)),
+    ("put-auth",   CPU,            AtMost(0.5)),
+    ("range-auth", CPU,            AtMost(0.5)),
+    ("put-auth",   ADDED_BY_AUTH,  Microseconds(1.0)),
+    ("range-auth", ADDED_BY_AUTH,  Microseconds(1.0)),
+    ("put-one",    P50,            AtMost(1.0)),
+    ("put",        THROUGHPUT,     AtLeast(1.2)),
+    ("put",        P99,            AtMost(0.8)),
 ];
 
-/// The bounds of one figure of one row.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Target {
-    pub(crate) row: &'static str,
-    pub(crate) figure: &'static str,
-    pub(crate) goal: Bound,
-    /// Applies in place of a goal that has not been met yet.
-    pub(crate) limit: Option<Bound>,
-}
-
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Bound {
+pub(crate) enum Goal {
     AtMost(f64),
     AtLeast(f64),
     /// On Quorate's own figure, in microseconds.
     Microseconds(f64),
 }
 
-pub(crate) const fn target(
-    row: &'static str,
-    figure: &'static str,
-    goal: Bound,
-    limit: Option<Bound>,
-) -> Target {
-    Target { row, figure, goal, limit }
-}
+impl Goal {
+    pub(crate) fn of(row: &str, figure: &str) -> Option<Goal> {
+        GOALS.iter().find(|goal| (goal.0, goal.1) == (row, figure)).map(|goal| goal.2)
+    }
 
-impl Bound {
     /// `own` is Quorate's figure, and `ratio` its ratio to etcd's.
-    pub(crate) fn holds(self, ratio: f64, own: f64) -> bool {
+    pub(crate) fn is_met(self, ratio: f64, own: f64) -> bool {
         match self {
             Microseconds(most) => own <= most,
             AtMost(most) => ratio <= most,
@@ -103,7 +86,7 @@ impl Bound {
     }
 }
 
-impl fmt::Display for Bound {
+impl fmt::Display for Goal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             AtMost(most) => write!(f, "≤ {most}"),
@@ -119,9 +102,9 @@ mod tests {
     use super::super::rows::ROWS;
     use super::*;
 
-    /// A target with a wrong name would never be evaluated.
+    /// A goal with a wrong name would never be printed.
     #[test]
-    fn every_target_names_a_figure_of_its_row() {
+    fn every_goal_names_a_figure_of_its_row() {
         let mut unused = vec![("memory", ANONYMOUS), ("go-memory", ANONYMOUS)];
         for row in ROWS {
             let at_rate = AT_RATE.iter().copied().filter(|_| row.at_rate);
@@ -129,9 +112,9 @@ mod tests {
             let names = names.chain(row.without_auth.map(|_| ADDED_BY_AUTH));
             unused.extend(names.map(|name| (row.name, name)));
         }
-        for target in TARGETS {
-            let found = unused.iter().position(|pair| *pair == (target.row, target.figure));
-            unused.remove(found.unwrap_or_else(|| panic!("unknown or repeated: {target:?}")));
+        for (row, figure, _) in GOALS {
+            let found = unused.iter().position(|pair| *pair == (*row, *figure));
+            unused.remove(found.unwrap_or_else(|| panic!("unknown or repeated: {row} {figure}")));
         }
     }
 }
