@@ -96,6 +96,10 @@ pub(crate) fn chart(lines: &[Line]) -> String {
     }
     let mut y = BARS_TOP;
     for row in lines.chunk_by(|a, b| a.row == b.row) {
+        // A row without a bar has no height, so its name would lie over that of the next.
+        if !row.iter().any(|line| shown(&line)) {
+            continue;
+        }
         body += &label(BARS_LEFT - 8.0, y + 12.0, "end", row[0].row);
         for (figures, colour, _) in BARS {
             let line = row.iter().find(|line| figures.contains(&line.figure));
@@ -177,5 +181,11 @@ Each cell shows etcd → Quorate (ratio), as medians of 3 round(s).
         assert!(svg.contains(r##"width="500" height="14" fill="#e08a1e""##), "{svg}");
         assert!(svg.contains("M360 72V"), "{svg}");
         assert!(!svg.contains("50.00x") && !svg.contains("inf"), "{svg}");
+    }
+
+    #[test]
+    fn a_row_without_a_bar_has_no_label() {
+        let svg = chart(&[line("capacity", NODES, 1.0, 2.0), line("memory", ANONYMOUS, 2.0, 1.0)]);
+        assert!(svg.contains(">memory<") && !svg.contains("capacity"), "{svg}");
     }
 }
