@@ -79,7 +79,7 @@ pub(crate) struct Flags {
     /// Print the result as a JSON object
     #[arg(long)]
     json: bool,
-    /// Also write the result to this directory, as tables (results.md) and as a chart (ratios.svg)
+    /// Also write the result to this directory, as tables (results.md) and as a chart (performance.svg)
     #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
 }
@@ -160,7 +160,7 @@ pub(crate) fn main(flags: Flags) -> Result<()> {
     io::stdout().write_all(text.as_bytes())?;
     if let Some(dir) = report {
         let tables = page::tables(&show::machine(&settings.dir), settings.rounds, &lines);
-        for (name, text) in [("results.md", tables), ("ratios.svg", page::chart(&lines))] {
+        for (name, text) in [("results.md", tables), ("performance.svg", page::chart(&lines))] {
             let file = dir.join(name);
             fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))?;
         }

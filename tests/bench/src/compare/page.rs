@@ -1,24 +1,32 @@
-//! The result of a comparison for a page: Markdown tables, and a chart of the ratios as SVG.
+//! The result of a comparison as README.md and `docs/reference/performance.md` show it: Markdown
+//! tables, and a chart of the ratios as SVG.
 
 use super::figures::{
-    ANONYMOUS, CPU, CPU_AT_RATE, CPU_PER_EVENT, CPU_PER_SECOND, CPU_PER_WRITE, NODES, P50,
-    P50_AT_RATE, P99, P99_AT_RATE, READ_P50, READ_P99, RESIDENT, THROUGHPUT, WATCH_P50, WATCH_P99,
-    WRITE_P50, WRITE_P99, WRITTEN, WRITTEN_PER_SECOND,
+    ANONYMOUS, CPU, CPU_AT_RATE, CPU_PER_EVENT, CPU_PER_SECOND, CPU_PER_WRITE, NODES, P99_AT_RATE,
+    READ_P50, READ_P99, RESIDENT, THROUGHPUT, WATCH_P50, WATCH_P99, WRITE_P50, WRITE_P99,
+    WRITTEN_PER_SECOND,
 };
-use super::show::short;
+use super::show::{ratio, short};
 use super::verdict::Line;
+
+/// The table of README.md: the text of each line, its figure, and the rows whose ratios it shows.
+const HEADLINES: [(&str, &str, &[&str]); 6] = [
+    ("CPU per write of Kubernetes, 2,000 nodes", CPU_PER_WRITE, &["go-kube-2k"]),
+    ("median latency of these writes", WRITE_P50, &["go-kube-2k"]),
+    ("CPU per put: one client; 1000 clients", CPU, &["go-put-one", "go-put"]),
+    ("CPU per put of 1 KiB to random keys", CPU, &["go-put-1k"]),
+    ("CPU per read: linearizable; serializable", CPU, &["go-range-l", "go-range-s"]),
+    ("anonymous memory", ANONYMOUS, &["go-memory"]),
+];
 
 /// Each table has a title and the figures of its columns. It shows the rows that have all of them.
 const TABLES: [(&str, &[&str]); 7] = [
     ("Capacity", &[NODES]),
-    (
-        "The traffic of Kubernetes",
-        &[CPU_PER_WRITE, WRITE_P50, WRITE_P99, READ_P50, READ_P99, WATCH_P50, WATCH_P99],
-    ),
+    ("Kubernetes", &[CPU_PER_WRITE, WRITE_P50, WRITE_P99, READ_P50, READ_P99]),
     ("Under an idle API server", &[CPU_PER_SECOND, WRITTEN_PER_SECOND]),
     ("Many watchers", &[CPU_PER_EVENT, WATCH_P50, WATCH_P99]),
-    ("At full load", &[CPU, THROUGHPUT, P50, P99, WRITTEN]),
-    ("At a fixed rate", &[CPU_AT_RATE, P50_AT_RATE, P99_AT_RATE]),
+    ("At full load", &[CPU, THROUGHPUT]),
+    ("At a fixed rate", &[CPU_AT_RATE, P99_AT_RATE]),
     ("Memory of a member", &[ANONYMOUS, RESIDENT]),
 ];
 
@@ -49,9 +57,13 @@ pub(crate) fn tables(machine: &[(&str, String)], rounds: usize, lines: &[Line]) 
         "Machine: {}.\nEach cell shows etcd → Quorate (ratio), as medians of {rounds} round(s).\n",
         machine.collect::<Vec<_>>().join(", ")
     );
+    text += &headlines(lines);
+    let mut rows: Vec<&[Line]> = lines.chunk_by(|a, b| a.row == b.row).collect();
+    // Most applications have the Go client.
+    rows.sort_by_key(|row| !row[0].row.starts_with("go-"));
     for (title, figures) in TABLES {
         let mut body = String::new();
-        for row in lines.chunk_by(|a, b| a.row == b.row) {
+        for row in &rows {
             let cells = figures.iter().filter_map(|figure| find(row, figure));
             let cells: Vec<String> = cells.map(cell).collect();
             if cells.len() == figures.len() {
@@ -67,6 +79,22 @@ pub(crate) fn tables(machine: &[(&str, String)], rounds: usize, lines: &[Line]) 
     text
 }
 
+/// The lines of [`HEADLINES`] whose rows were measured.
+fn headlines(lines: &[Line]) -> String {
+    let mut body = String::new();
+    for (text, figure, rows) in HEADLINES {
+        let line = |row: &&str| lines.iter().find(|line| (line.row, line.figure) == (*row, figure));
+        let ratios: Vec<String> = rows.iter().filter_map(line).map(ratio).collect();
+        if ratios.len() == rows.len() {
+            body += &format!("| {text} | {} |\n", ratios.join("; "));
+        }
+    }
+    if body.is_empty() {
+        return body;
+    }
+    format!("\n### README\n\n| | relative to etcd |\n|---|---|\n{body}")
+}
+
 fn find<'a>(row: &'a [Line], figure: &str) -> Option<&'a Line> {
     row.iter().find(|line| line.figure == figure)
 }
@@ -74,7 +102,7 @@ fn find<'a>(row: &'a [Line], figure: &str) -> Option<&'a Line> {
 fn cell(line: &Line) -> String {
     let etcd = short(line.etcd.median);
     let quorate = short(line.quorate.median);
-    format!("{etcd} → {quorate} ({:.2}x)", line.ratio())
+    format!("{etcd} → {quorate} ({})", ratio(line))
 }
 
 /// A horizontal bar for each ratio of CPU time or memory, and a line at etcd's value.
@@ -107,9 +135,8 @@ pub(crate) fn chart(lines: &[Line]) -> String {
                 continue;
             };
             let length = line.ratio() * length_of_etcd;
-            let ratio = format!("{:.2}x", line.ratio());
             body += &rectangle(BARS_LEFT, y, length, colour);
-            body += &label(BARS_LEFT + length + 5.0, y + 12.0, "start", &ratio);
+            body += &label(BARS_LEFT + length + 5.0, y + 12.0, "start", &ratio(line));
             y += BAR_HEIGHT;
         }
         y += ROW_GAP;
@@ -151,19 +178,25 @@ mod tests {
     fn a_table_has_only_the_rows_that_were_measured_for_it() {
         let lines = [
             line("put", CPU_AT_RATE, 170.0, 85.0),
-            line("put", P50_AT_RATE, 36.4, 1.6),
-            line("put", P99_AT_RATE, 126.0, 63.0),
-            line("put-one", CPU, 1000.0, 500.0),
+            line("put", P99_AT_RATE, 126.0, 0.5),
+            line("go-put-one", CPU, 1000.0, 500.0),
+            line("go-put-1k", CPU, 200.0, 60.0),
         ];
         let expected = "\
 Machine: cores 2, disk ext4.
 Each cell shows etcd → Quorate (ratio), as medians of 3 round(s).
 
+### README
+
+| | relative to etcd |
+|---|---|
+| CPU per put of 1 KiB to random keys | 0.30x |
+
 ### At a fixed rate
 
-| row | CPU µs/op at 70 % | p50 ms at 70 % | p99 ms at 70 % |
-|---|---|---|---|
-| `put` | 170 → 85.0 (0.50x) | 36.4 → 1.60 (0.04x) | 126 → 63.0 (0.50x) |
+| row | CPU µs/op at 70 % | p99 ms at 70 % |
+|---|---|---|
+| `put` | 170 → 85.0 (0.50x) | 126 → 0.50 (0.004x) |
 ";
         let machine = [("cores", "2".to_owned()), ("disk", "ext4".to_owned())];
         assert_eq!(tables(&machine, 3, &lines), expected);
