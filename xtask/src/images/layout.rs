@@ -11,12 +11,13 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::path::Path;
 
 use flate2::{Compression, GzBuilder};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use tar::{Builder, EntryType, Header};
 
 use crate::Result;
 
@@ -69,19 +70,26 @@ impl Tree {
         }
     }
 
-    /// Packs the layer as a tar. Paths are sorted, so a directory comes before its content.
+    /// Packs the tree as a tar. Paths are sorted, so a directory comes before its content.
     fn tar(&self) -> Result<Vec<u8>> {
-        let mut tar = Tar::default();
+        let mut tar = Builder::new(Vec::new());
         for (path, node) in &self.nodes {
-            match node {
+            let appended = match node {
                 Node::Directory { mode, owner } => {
-                    tar.entry(&format!("{path}/"), *mode, *owner, b'5', &[])?;
+                    let mut header = header(EntryType::Directory, *mode, *owner, 0);
+                    tar.append_data(&mut header, format!("{path}/"), io::empty())
                 }
-                Node::File { mode, contents } => tar.entry(path, *mode, 0, b'0', contents)?,
-                Node::Link { target } => tar.link(path, target)?,
-            }
+                Node::File { mode, contents } => {
+                    let mut header = header(EntryType::Regular, *mode, 0, contents.len());
+                    tar.append_data(&mut header, path, contents.as_slice())
+                }
+                Node::Link { target } => {
+                    tar.append_link(&mut header(EntryType::Symlink, 0o777, 0, 0), path, target)
+                }
+            };
+            appended.map_err(|error| format!("cannot pack {path:?}: {error}"))?;
         }
-        Ok(tar.close())
+        tar.into_inner().map_err(|error| format!("cannot end a tar: {error}"))
     }
 }
 
@@ -114,7 +122,7 @@ pub(crate) fn write(
     archive: &Path,
 ) -> Result<Written> {
     let image = Image::new(config, layers)?;
-    let failed = |path: &Path, error: std::io::Error| format!("{}: {error}", path.display());
+    let failed = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
     if folder.exists() {
         fs::remove_dir_all(folder).map_err(|error| failed(folder, error))?;
     }
@@ -124,13 +132,13 @@ pub(crate) fn write(
         fs::create_dir_all(parent).map_err(|error| failed(parent, error))?;
         fs::write(&path, contents).map_err(|error| failed(&path, error))?;
     }
-    let mut tar = Tar::default();
-    for (name, contents) in &image.files {
-        tar.entry(name, 0o644, 0, b'0', contents)?;
+    let mut tree = Tree::default();
+    for (name, contents) in image.files {
+        tree.file(&name, 0o644, contents);
     }
-    tar.entry("manifest.json", 0o644, 0, b'0', &image.docker_table)?;
+    tree.file("manifest.json", 0o644, image.docker_table);
     let new = archive.with_extension("tar.new");
-    fs::write(&new, tar.close()).map_err(|error| failed(&new, error))?;
+    fs::write(&new, tree.tar()?).map_err(|error| failed(&new, error))?;
     fs::rename(&new, archive).map_err(|error| failed(archive, error))?;
     Ok(image.written)
 }
@@ -240,78 +248,16 @@ fn gzip(contents: &[u8]) -> Result<Vec<u8>> {
         .map_err(|error| format!("cannot compress a layer: {error}"))
 }
 
-/// A tar archive in the ustar format (POSIX.1-1988).
-#[derive(Default)]
-struct Tar {
-    bytes: Vec<u8>,
-}
-
-/// Headers and contents are padded to a multiple of this.
-const BLOCK: usize = 512;
-
-/// The size of the fields for a path and for the target of a link in a ustar header. The prefix
-/// field for longer paths is not supported here.
-const PATH_BYTES_MAX: usize = 100;
-
-impl Tar {
-    fn entry(
-        &mut self,
-        path: &str,
-        mode: u32,
-        owner: u32,
-        kind: u8,
-        contents: &[u8],
-    ) -> Result<()> {
-        self.header(path, mode, owner, kind, contents.len(), "")?;
-        self.bytes.extend_from_slice(contents);
-        self.bytes.resize(self.bytes.len().next_multiple_of(BLOCK), 0);
-        Ok(())
-    }
-
-    fn link(&mut self, path: &str, target: &str) -> Result<()> {
-        self.header(path, 0o777, 0, b'2', 0, target)
-    }
-
-    fn header(
-        &mut self,
-        path: &str,
-        mode: u32,
-        owner: u32,
-        kind: u8,
-        bytes: usize,
-        target: &str,
-    ) -> Result<()> {
-        if let Some(path) = [path, target].iter().find(|path| path.len() > PATH_BYTES_MAX) {
-            return Err(format!(
-                "the path {path:?} has {} bytes, at most {PATH_BYTES_MAX} are supported",
-                path.len()
-            ));
-        }
-        let mut header = [0_u8; BLOCK];
-        let mut put = |at: usize, text: &str| {
-            header[at..at + text.len()].copy_from_slice(text.as_bytes());
-        };
-        put(0, path);
-        put(100, &format!("{mode:07o}"));
-        put(108, &format!("{owner:07o}"));
-        put(116, &format!("{owner:07o}"));
-        put(124, &format!("{bytes:011o}"));
-        put(136, "00000000000"); // time: 1970
-        put(148, "        "); // the checksum field counts as spaces in the checksum
-        put(157, target);
-        put(257, "ustar\x0000");
-        header[156] = kind;
-        let sum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
-        header[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
-        self.bytes.extend_from_slice(&header);
-        Ok(())
-    }
-
-    /// Appends the two empty blocks that mark the end.
-    fn close(mut self) -> Vec<u8> {
-        self.bytes.resize(self.bytes.len() + 2 * BLOCK, 0);
-        self.bytes
-    }
+/// The header of an entry, without its path. `owner` is both the user and the group.
+fn header(kind: EntryType, mode: u32, owner: u32, bytes: usize) -> Header {
+    let mut header = Header::new_ustar();
+    header.set_entry_type(kind);
+    header.set_mode(mode);
+    header.set_uid(owner.into());
+    header.set_gid(owner.into());
+    header.set_size(bytes as u64);
+    header.set_mtime(0);
+    header
 }
 
 #[cfg(test)]
@@ -453,10 +399,10 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_is_too_long_is_an_error() {
+    fn a_path_that_leaves_the_tree_is_an_error() {
         let mut tree = Tree::default();
-        tree.file(&"x".repeat(101), 0o644, Vec::new());
-        let refused = tree.tar().expect_err("the path is too long");
-        assert!(refused.contains("101 bytes"), "{refused}");
+        tree.file("../x", 0o644, Vec::new());
+        let refused = tree.tar().expect_err("the path is not inside the tree");
+        assert!(refused.starts_with("cannot pack \"..\""), "{refused}");
     }
 }
