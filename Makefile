@@ -52,7 +52,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 # The same packages for all benchmarks and for the long suites, so that the member is compiled once.
 # For that, quorate-backup also needs a call of its own; see `release_member` in xtask/src/build.rs.
-BUILD_RELEASE = cargo build --release --package quorate --package quorate-backup --package bench-etcd
+BUILD_RELEASE = cargo build --release --config tests/sim/lines.toml --package quorate --package quorate-backup --package bench-etcd
 
 # $(call need,PROGRAM,HOW TO INSTALL IT)
 need = @command -v $(1) >/dev/null 2>&1 || { echo "$(1) is not installed or not on PATH; install it: $(2)" >&2; exit 1; }

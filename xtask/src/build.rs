@@ -71,6 +71,7 @@ pub(crate) fn release_member() -> Result<Built> {
     let common = [
         "build",
         "--release",
+        "--config=tests/sim/lines.toml",
         "--package=quorate",
         "--package=quorate-backup",
         "--package=bench-etcd",

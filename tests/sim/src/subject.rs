@@ -7,7 +7,8 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use simkernel::{Line, Program};
 
-/// Threads are stalled in these crates, which have threads or are used by several.
+/// Threads are stalled in these crates, which have threads or are used by several. `lines.toml` gives
+/// them line tables.
 const STALLED_CRATES: &[&str] =
     &["apply", "auth", "backend", "lease", "mvcc", "rafthttp", "rpc", "server", "workers"];
 

@@ -19,9 +19,6 @@ pub(super) const EXTENSION: &str = "profdata";
 
 pub(super) const VARIABLE: &str = "QUORATE_PGO";
 
-/// Released programs are stripped of it anyway, and without it the two builds take less time.
-pub(super) const NO_DEBUG_INFO: &str = "-Cdebuginfo=0";
-
 /// The start of the symbols of the crate `rpc`. Their hashes change with the compiler, and with the
 /// version or the features of nearly every crate of the member.
 const SYMBOL_PREFIX: &[u8] = b"_ZN3rpc";
@@ -47,7 +44,7 @@ impl Profile {
     }
 
     pub(crate) fn rust_flags(&self) -> Vec<String> {
-        vec![format!("-Cprofile-use={}", self.0.display()), NO_DEBUG_INFO.to_owned()]
+        vec![format!("-Cprofile-use={}", self.0.display())]
     }
 
     /// Returns an error if the compiler has ignored the profile, which it does silently.

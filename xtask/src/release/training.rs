@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::pgo::{EXTENSION, NO_DEBUG_INFO, VARIABLE};
+use super::pgo::{EXTENSION, VARIABLE};
 use super::toolchain::{Architecture, rust_sysroot};
 use super::{packages, programs};
 use crate::{Result, paths, steps, tools};
@@ -42,8 +42,7 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     let folder = programs::target().join("pgo");
     let counters = folder.join("counters");
     packages::recreate(&counters)?;
-    let flags = ["-Cprofile-generate", NO_DEBUG_INFO];
-    let member = programs::build_member(host, &flags.map(str::to_owned))?;
+    let member = programs::build_member(host, &["-Cprofile-generate".to_owned()])?;
     // Optimised, because a slow load generator would leave the member with other batches.
     let mut cargo = steps::cargo(&["build", "--release", "--package", BENCH]);
     steps::step("build the benchmarks", &mut cargo)?;
