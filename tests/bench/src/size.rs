@@ -23,9 +23,9 @@ use store::Store;
 /// The default of `--heartbeat-interval`, which no request should wait longer than.
 const HEARTBEAT_MS: f64 = 100.0;
 
-/// Seconds or MB by which a figure may exceed etcd's in addition to [`NOISE`]. The start of a small
-/// database is mostly the wait for an election, which takes a random part of a second.
-const SLACK: f64 = 1.0;
+/// Seconds or MB by which a figure may exceed etcd's in addition to [`NOISE`]. With a small
+/// database, a start or a learner mostly waits for an election or a retry, for one to seven seconds.
+const SLACK: f64 = 10.0;
 
 /// Compares Quorate with etcd on a large database, and with many watchers, leases and keys
 ///
@@ -205,10 +205,10 @@ mod tests {
     fn only_a_failed_measurement_or_a_figure_worse_than_etcds_fails() {
         let failure = |value, goal, theirs| Figure::new("a", value, goal).failure(theirs);
         let ratio = Goal::Ratio(0.1);
-        assert_eq!(failure(14.0, ratio, Some(10.0)).unwrap(), "a: 14.0, and 10.0 with etcd");
+        assert_eq!(failure(23.0, ratio, Some(10.0)).unwrap(), "a: 23.0, and 10.0 with etcd");
         assert!(failure(f64::NAN, Goal::None, None).unwrap().contains("has failed"));
-        assert_eq!(failure(13.0, ratio, Some(10.0)), None);
-        assert_eq!(failure(0.9, ratio, Some(0.1)), None);
+        assert_eq!(failure(22.0, ratio, Some(10.0)), None);
+        assert_eq!(failure(7.3, ratio, Some(2.8)), None);
         assert_eq!(failure(14.0, ratio, Some(f64::NAN)), None);
         assert_eq!(failure(500.0, Goal::AtMost(100.0), Some(10.0)), None);
     }
