@@ -15,6 +15,8 @@ use crate::urls::Listen;
 pub(crate) struct Ports {
     pub peers: Vec<Listener>,
     pub clients: Vec<(Serves, Listener)>,
+    /// The sockets of the metrics ports again, for the server that reports a long start.
+    pub starting: Vec<Listener>,
 }
 
 /// Binds all ports and loads their certificates.
@@ -44,12 +46,18 @@ pub(crate) fn open(config: &Config) -> Result<Ports> {
         Some(given) => given,
         None => Protection::load(config)?,
     };
-    let mut ports = Ports { peers: Vec::new(), clients: Vec::new() };
+    let mut ports = Ports { peers: Vec::new(), clients: Vec::new(), starting: Vec::new() };
     for bound in peers {
         let port = protection.peer(&bound)?;
         ports.peers.push(bound.listener.with_port(port));
     }
     for (serves, bound) in clients {
+        if matches!(serves, Serves::Metrics) {
+            // That server has only HTTP/1, and curl and the kubelet choose HTTP/2 if TLS offers it.
+            let port = port(Endpoint::Client, &bound, &protection.client, Protocols::Http1)?;
+            let listener = bound.listener.try_clone().context("the socket of a metrics port")?;
+            ports.starting.push(listener.with_port(port));
+        }
         let port = protection.client(&bound, serves)?;
         ports.clients.push((serves, bound.listener.with_port(port)));
     }

@@ -84,8 +84,8 @@ pub(crate) fn run(mut config: Config) -> Result<Stopped> {
         tracing::info!(path = "/debug/pprof", "pprof is enabled");
     }
     let peers_runtime = runtime().context("the peers' runtime")?;
-    let Ports { peers, clients } = ports::open(&config)?;
-    let starting = Starting::answer(&clients).context("the thread that reports the start")?;
+    let Ports { peers, clients, starting } = ports::open(&config)?;
+    let starting = Starting::answer(starting).context("the thread that reports the start")?;
     let audit_log = AuditLog::open(&config)?;
     let surroundings = Surroundings {
         disk: Arc::new(RealDisk),

@@ -1,20 +1,24 @@
 //! Answers on the metrics ports during a long start: 503, with the progress as JSON.
 
+use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
-use rpc::Serves;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
 use server::bootstrap::progress;
 use tls::{Listener, Remote, Serving, Socket};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 /// Until there is a progress, connections wait for the end of the start, as in etcd.
 const POLL: Duration = Duration::from_millis(250);
 
-/// A request with more bytes gets its response early, and a slower one gets none.
-const REQUEST_BYTES_MAX: u64 = 32 << 10;
+/// A request with more bytes gets the status 431, and a slower one gets no response.
+const REQUEST_BYTES_MAX: usize = 32 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Each port serves this many connections at a time; further ones wait.
@@ -27,10 +31,7 @@ pub(crate) struct Starting {
 }
 
 impl Starting {
-    pub(crate) fn answer(ports: &[(Serves, Listener)]) -> io::Result<Starting> {
-        let metrics = ports.iter().filter(|(serves, _)| matches!(serves, Serves::Metrics));
-        let listeners =
-            metrics.map(|(_, listener)| listener.try_clone()).collect::<io::Result<Vec<_>>>()?;
+    pub(crate) fn answer(listeners: Vec<Listener>) -> io::Result<Starting> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (running, ended) = oneshot::channel();
         let thread = std::thread::Builder::new().spawn(move || {
@@ -62,22 +63,33 @@ async fn serve(listener: Listener) -> io::Result<()> {
         }
         let (socket, remote) = listener.accept().await?;
         let listener = listener.clone();
-        let response = async move { respond(&listener, socket, remote).await };
-        connections.spawn(tokio::time::timeout(REQUEST_TIMEOUT, response));
+        let connection = async move { serve_connection(&listener, socket, remote).await };
+        connections.spawn(tokio::time::timeout(REQUEST_TIMEOUT, connection));
     }
 }
 
-async fn respond(listener: &Serving, socket: Socket, remote: Remote) -> Option<()> {
-    let mut stream = listener.port.open(socket, remote, |socket| socket).await?.stream;
-    let mut lines = BufReader::new((&mut stream).take(REQUEST_BYTES_MAX)).lines();
-    let is_livez = lines.next_line().await.ok()??.starts_with("GET /livez");
-    while lines.next_line().await.ok()?.is_some_and(|line| !line.is_empty()) {}
-    let body = serde_json::json!({"health": "false", "message": progress()}).to_string();
+async fn serve_connection(listener: &Serving, socket: Socket, remote: Remote) -> Option<()> {
+    let stream = listener.port.open(socket, remote, |socket| socket).await?.stream;
+    let service = service_fn(|request| std::future::ready(Ok::<_, Infallible>(respond(&request))));
+    let connection = http1::Builder::new()
+        // The next request needs a new connection, which reaches the member after its start.
+        .keep_alive(false)
+        .half_close(true)
+        .max_buf_size(REQUEST_BYTES_MAX)
+        .title_case_headers(true)
+        .serve_connection(TokioIo::new(stream), service);
+    connection.await.ok()
+}
+
+fn respond<B>(request: &Request<B>) -> Response<String> {
+    let body = serde_json::json!({"health": "false", "message": progress()});
+    let mut response = Response::new(body.to_string());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    let is_livez = request.method() == Method::GET && request.uri().path().starts_with("/livez");
     // The kubelet has not seen this start, so it would kill the member in the middle of its repair.
     let is_alive = is_livez && crate::exit::has_started_again();
-    let status = if is_alive { "200 OK" } else { "503 Service Unavailable" };
-    let head = format!("HTTP/1.0 {status}\r\nContent-Type: application/json");
-    let response = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    stream.write_all(response.as_bytes()).await.ok()?;
-    stream.shutdown().await.ok()
+    if !is_alive {
+        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+    }
+    response
 }

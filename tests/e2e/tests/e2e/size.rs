@@ -364,12 +364,22 @@ fn a_long_start_shows_its_progress_on_the_metrics_port() {
     cluster.members[0].terminate();
     cluster.members[2].pause();
     let member = &mut cluster.members[0];
-    member.flags.push(format!("--listen-metrics-urls=http://{metrics}"));
+    member.flags.push(format!("--listen-metrics-urls=http://{metrics},https://{metrics}"));
+    member.flags.push("--auto-tls".to_owned());
     member.spawn();
     until_logged(member, "comparing the hash");
     let page = http1(&metrics, "GET", "/livez");
-    assert!(page.starts_with("HTTP/1.0 503"), "{page}");
+    assert!(page.starts_with("HTTP/1.1 503"), "{page}");
     assert!(page.contains(r#""message":"comparing the hash"#), "{page}");
+    // As curl and the kubelet do, this client uses HTTP/2 if the port offers it.
+    let trusting = tls::Settings { skip_server_verification: true, ..tls::Settings::default() };
+    let handshake = runtime().block_on(async {
+        let socket = tokio::net::TcpStream::connect(&metrics).await?;
+        tls::Connector::new(trusting, tls::Protocols::Both).connect("localhost", socket).await
+    });
+    let Ok(tls::Stream::Tls(stream)) = handshake else { panic!("{handshake:?}") };
+    assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"http/1.1"[..]));
+    drop(stream);
     member.wait_ready();
     assert!(http1(&metrics, "GET", "/livez").starts_with("HTTP/1.1 200"));
 }
