@@ -9,17 +9,28 @@
 //! Each connection has a thread and one request. This interface is only for tests: it has no
 //! authentication, and `GOFAIL_HTTP` should name a loopback address.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::cell::Cell;
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
+use http_body_util::{BodyExt as _, Limited};
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::header::{ALLOW, CONTENT_TYPE};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+
 use crate::points::{self, Error, NAMES};
 
-/// A longer request ends the connection. All failpoints with their terms need a fraction of this.
-const REQUEST_BYTES_MAX: u64 = 64 << 10;
+/// Longer headers, or a longer body, end the connection. All failpoints with their terms need a
+/// fraction of this.
+const REQUEST_BYTES_MAX: usize = 64 << 10;
 
-/// Timeout of reads and writes, so that an idle client does not keep a thread for good.
-const IO_TIMEOUT: Duration = Duration::from_secs(10);
+/// A connection is closed after this time, so that an idle client does not keep a thread for good.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// Sets the failpoints in `GOFAIL_FAILPOINTS`, and serves HTTP on the address in `GOFAIL_HTTP`.
 /// Exits if one of them is invalid, as a program with gofail does.
@@ -53,49 +64,39 @@ pub(crate) fn serve(listener: &TcpListener) {
     for stream in listener.incoming().flatten() {
         std::thread::spawn(move || {
             // The client has closed the connection or sent something else than HTTP.
-            let _ = serve_one(&stream);
+            let _ = serve_one(stream);
         });
     }
 }
 
-fn serve_one(stream: &TcpStream) -> std::io::Result<()> {
-    stream.set_read_timeout(Some(IO_TIMEOUT))?;
-    stream.set_write_timeout(Some(IO_TIMEOUT))?;
-    let mut reader = BufReader::new(stream.take(REQUEST_BYTES_MAX));
-    let mut line = String::new();
-    reader.read_line(&mut line)?;
-    let mut words = line.split_whitespace();
-    let method = words.next().unwrap_or_default().to_owned();
-    let target = words.next().unwrap_or_default().to_owned();
-    let mut body_bytes = 0;
-    loop {
-        line.clear();
-        reader.read_line(&mut line)?;
-        let Some((name, value)) = line.split_once(':') else {
-            break;
-        };
-        if name.eq_ignore_ascii_case("content-length") {
-            body_bytes = value.trim().parse().unwrap_or(0);
+fn serve_one(stream: TcpStream) -> Result<(), Failure> {
+    // A failpoint that this request sets must not end the process before the response is sent. hyper
+    // sends it after the service has returned, so the guard lasts as long as the connection.
+    let no_crash = &Cell::new(None);
+    let service = service_fn(move |request: Request<Incoming>| async move {
+        let (head, body) = request.into_parts();
+        let body = Limited::new(body, REQUEST_BYTES_MAX).collect().await?.to_bytes();
+        let body = std::str::from_utf8(&body)?;
+        no_crash.set(Some(points::delay_crashes()));
+        let Response { status, text, allow } =
+            respond(head.method.as_str(), &head.uri.to_string(), body);
+        let mut response = hyper::Response::builder()
+            .status(status)
+            .header(CONTENT_TYPE, "text/plain; charset=utf-8");
+        if let Some(allow) = allow {
+            response = response.header(ALLOW, allow);
         }
-    }
-    let mut body = String::new();
-    reader.take(body_bytes).read_to_string(&mut body)?;
-    if (body.len() as u64) < body_bytes {
-        return Err(std::io::ErrorKind::UnexpectedEof.into());
-    }
-    points::without_crash(|| {
-        let Response { status, text, allow } = respond(&method, &target, &body);
-        let allow = allow.map_or(String::new(), |allow| format!("Allow: {allow}\r\n"));
-        let length = match status {
-            204 => String::new(),
-            _ => format!("Content-Length: {}\r\n", text.len()),
-        };
-        let response = format!(
-            "HTTP/1.1 {status} {}\r\nContent-Type: text/plain; charset=utf-8\r\n{allow}{length}Connection: close\r\n\r\n{text}",
-            reason(status)
-        );
-        let mut stream = stream;
-        stream.write_all(response.as_bytes())
+        Ok::<_, Failure>(response.body(text)?)
+    });
+    stream.set_nonblocking(true)?;
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let connection = http1::Builder::new()
+            .keep_alive(false)
+            .half_close(true)
+            .max_buf_size(REQUEST_BYTES_MAX)
+            .title_case_headers(true)
+            .serve_connection(TokioIo::new(tokio::net::TcpStream::from_std(stream)?), service);
+        Ok(tokio::time::timeout(REQUEST_TIMEOUT, connection).await??)
     })
 }
 
@@ -181,15 +182,4 @@ fn parse_list(text: &str) -> Result<Vec<(&str, &str)>, String> {
             _ => Err(format!("bad failpoint {setting:?}")),
         })
         .collect()
-}
-
-fn reason(status: u16) -> &'static str {
-    match status {
-        200 => "OK",
-        204 => "No Content",
-        400 => "Bad Request",
-        404 => "Not Found",
-        405 => "Method Not Allowed",
-        _ => "Internal Server Error",
-    }
 }

@@ -209,10 +209,9 @@ pub(crate) fn status(name: &str) -> Result<(String, u64), Error> {
     Ok((terms.text().to_owned(), terms.count()))
 }
 
-/// Runs `respond` so that no failpoint ends the process meanwhile.
-pub(crate) fn without_crash<T>(respond: impl FnOnce() -> T) -> T {
-    let _response = lock(&RESPONSE);
-    respond()
+/// No failpoint ends the process until the guard is dropped.
+pub(crate) fn delay_crashes() -> MutexGuard<'static, ()> {
+    lock(&RESPONSE)
 }
 
 fn find(name: &str) -> Result<&'static Point, Error> {

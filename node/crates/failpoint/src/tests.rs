@@ -111,6 +111,9 @@ fn failpoints_are_set_over_http() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("a bound listener");
     std::thread::spawn(move || serve(&listener));
+    // It must neither delay the others nor hold the lock of responses.
+    let mut unfinished = TcpStream::connect(address).expect("the port listens");
+    write!(unfinished, "PUT /defragdbFail HTTP/1.1\r\nContent-Length: 5\r\n\r\n").expect("a head");
     let request = |head: &str, body: &str| {
         let mut stream = TcpStream::connect(address).expect("the port listens");
         let length = body.len();
@@ -138,6 +141,10 @@ fn failpoints_are_set_over_http() {
     assert!(cleared.starts_with("HTTP/1.1 204"), "{cleared}");
     assert_eq!(fail(), Ok(()));
     assert!(!is_set());
+    write!(unfinished, "print").expect("a body");
+    let mut late = String::new();
+    unfinished.read_to_string(&mut late).expect("a response");
+    assert!(late.starts_with("HTTP/1.1 204"), "{late}");
 }
 
 #[test]
