@@ -1,9 +1,15 @@
-//! `GET` over HTTP/1.0, whose responses are not chunked.
+//! One `GET` over HTTP/1.1, on a connection that the caller has opened. The caller limits the time.
 
+use std::error::Error;
 use std::io;
 
-use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _};
-use tokio::io::{AsyncWrite, AsyncWriteExt as _, BufReader};
+use http::header::{CONNECTION, HOST};
+use http::{HeaderMap, Request, Response};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::Security;
 
@@ -15,7 +21,7 @@ const PAGE_BYTES_MAX: u64 = 16 << 20;
 #[derive(Debug)]
 pub struct Page {
     pub status: u16,
-    head: String,
+    headers: HeaderMap,
     pub body: String,
 }
 
@@ -32,15 +38,14 @@ impl Page {
         Page::get_start(socket, endpoint, path, PAGE_BYTES_MAX).await
     }
 
-    /// As [`Page::get`], with only the start of the body. A long body has no length and ends with the
-    /// connection, which the peer port of etcd can keep open for five more seconds.
+    /// As [`Page::get`], with only the start of the body.
     pub async fn get_start(
         socket: impl AsyncRead + AsyncWrite + Unpin,
         endpoint: &str,
         path: &str,
         body_bytes_max: u64,
     ) -> io::Result<Page> {
-        Page::request(socket, endpoint, path, "\r\n", body_bytes_max).await
+        Page::request(socket, endpoint, path, "", body_bytes_max).await
     }
 
     /// As [`Page::get`], with a body in the request, as `/members/hashkv` needs it.
@@ -50,51 +55,65 @@ impl Page {
         path: &str,
         body: &str,
     ) -> io::Result<Page> {
-        let rest = format!("Content-Length: {}\r\n\r\n{body}", body.len());
-        Page::request(socket, endpoint, path, &rest, PAGE_BYTES_MAX).await
+        Page::request(socket, endpoint, path, body, PAGE_BYTES_MAX).await
     }
 
-    /// `rest` is what follows the header `Host`.
     async fn request(
-        mut socket: impl AsyncRead + AsyncWrite + Unpin,
+        socket: impl AsyncRead + AsyncWrite + Unpin,
         endpoint: &str,
         path: &str,
-        rest: &str,
+        body: &str,
         body_bytes_max: u64,
     ) -> io::Result<Page> {
         let host = endpoint.split_once("://").map_or(endpoint, |(_, host)| host);
-        let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n{rest}");
-        socket.write_all(request.as_bytes()).await?;
-        socket.flush().await?;
-        let mut response = BufReader::new(socket.take(PAGE_BYTES_MAX));
-        let mut head = Vec::new();
-        while !head.ends_with(b"\r\n\r\n") {
-            if response.read_until(b'\n', &mut head).await? == 0 {
-                let text = "the connection was closed without an HTTP response";
-                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
-            }
-        }
-        let head = String::from_utf8_lossy(&head).into_owned();
-        let status = head.strip_prefix("HTTP/");
-        let status = status.and_then(|rest| rest.split_whitespace().nth(1)?.parse().ok());
-        let mut page = Page {
-            status: status.ok_or_else(|| io::Error::other("the response is not HTTP"))?,
-            head,
-            body: String::new(),
+        let request = Request::get(path).header(HOST, host).header(CONNECTION, "close");
+        let request = request.body(body.to_owned()).map_err(io::Error::other)?;
+        let (mut sender, connection) =
+            http1::handshake(TokioIo::new(socket)).await.map_err(io_error)?;
+        // It is not a task of its own, so the socket is closed as soon as the caller gives up.
+        let drive = async {
+            // The response receives the error of the connection.
+            let _ = connection.await;
+            std::future::pending().await
         };
-        let length = page.header("Content-Length").and_then(|text| text.parse().ok());
-        let mut rest = response.take(length.unwrap_or(u64::MAX).min(body_bytes_max));
+        let read = async { Page::read(sender.send_request(request).await?, body_bytes_max).await };
+        tokio::select! {
+            biased;
+            page = read => page.map_err(io_error),
+            never = drive => never,
+        }
+    }
+
+    async fn read(response: Response<Incoming>, body_bytes_max: u64) -> hyper::Result<Page> {
+        let bytes_max = usize::try_from(body_bytes_max).unwrap_or(usize::MAX);
+        let (head, mut frames) = response.into_parts();
         let mut body = Vec::new();
-        rest.read_to_end(&mut body).await?;
-        page.body = String::from_utf8_lossy(&body).into_owned();
-        Ok(page)
+        while body.len() < bytes_max
+            && let Some(frame) = frames.frame().await
+        {
+            body.extend_from_slice(&frame?.into_data().unwrap_or_default());
+        }
+        body.truncate(bytes_max);
+        let body = String::from_utf8_lossy(&body).into_owned();
+        Ok(Page { status: head.status.as_u16(), headers: head.headers, body })
     }
 
     /// The first value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
-        let mut headers = self.head.lines().filter_map(|line| line.split_once(':'));
-        let (_, value) = headers.find(|(found, _)| found.eq_ignore_ascii_case(name))?;
-        Some(value.trim())
+        self.headers.get(name)?.to_str().ok()
+    }
+}
+
+/// hyper's own text omits the error of the socket, by which callers recognize an alert of TLS.
+fn io_error(error: hyper::Error) -> io::Error {
+    let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
+    if let Some(cause) = causes.find_map(|cause| cause.downcast_ref::<io::Error>()) {
+        io::Error::new(cause.kind(), cause.to_string())
+    } else if error.is_parse() {
+        io::Error::other(format!("the response is not HTTP: {error}"))
+    } else {
+        let text = "the connection was closed without an HTTP response";
+        io::Error::new(io::ErrorKind::UnexpectedEof, text)
     }
 }
 
@@ -113,26 +132,35 @@ pub async fn metrics(endpoint: &str, security: &Security) -> io::Result<Page> {
 mod tests {
     use std::time::Duration;
 
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
     use super::*;
 
     async fn get(response: &str, is_closed: bool, body_bytes_max: u64) -> io::Result<Page> {
         let (client, mut server) = tokio::io::duplex(1024);
-        server.write_all(response.as_bytes()).await?;
-        if is_closed {
-            server.shutdown().await?;
-        }
+        let respond = async {
+            let expected = b"GET / HTTP/1.1\r\nhost: a:1\r\nconnection: close\r\n\r\n";
+            let mut request = vec![0; expected.len()];
+            server.read_exact(&mut request).await.unwrap();
+            assert_eq!(request, expected);
+            server.write_all(response.as_bytes()).await.unwrap();
+            if is_closed {
+                server.shutdown().await.unwrap();
+            }
+        };
         let page = Page::get_start(client, "https://a:1", "/", body_bytes_max);
-        let page = tokio::time::timeout(Duration::from_secs(60), page).await?;
-        let mut request = String::new();
-        server.read_to_string(&mut request).await?;
-        assert_eq!(request, "GET / HTTP/1.0\r\nHost: a:1\r\n\r\n");
-        page
+        let both = async { tokio::join!(page, respond).0 };
+        tokio::time::timeout(Duration::from_secs(60), both).await.expect("the request ends")
     }
 
     #[tokio::test]
-    async fn a_body_ends_with_its_length_the_limit_or_the_connection() {
+    async fn a_body_ends_with_its_length_its_last_chunk_the_limit_or_the_connection() {
         let page = get("HTTP/1.0 404 No\r\ncontent-length: 2\r\n\r\nabc", false, 9).await.unwrap();
         assert_eq!((page.status, page.body.as_str()), (404, "ab"));
+        assert_eq!(page.header("Content-Length"), Some("2"));
+        let chunks =
+            "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n1\r\nb\r\n0\r\n\r\n";
+        assert_eq!(get(chunks, false, 9).await.unwrap().body, "ab");
         let endless = "HTTP/1.0 200 OK\r\n\r\nabc";
         assert_eq!(get(endless, false, 1).await.unwrap().body, "a");
         assert_eq!(get(endless, true, 9).await.unwrap().body, "abc");
@@ -140,8 +168,14 @@ mod tests {
 
     #[tokio::test]
     async fn another_response_is_an_error() {
-        for other in ["", "HTTP/1.0 200 OK\r\n", "SSH-2.0 200\r\n\r\n"] {
-            assert!(get(other, true, 9).await.is_err(), "{other:?}");
+        for (other, expected) in [
+            ("", "closed without an HTTP response"),
+            ("HTTP/1.0 200 OK\r\n", "closed without an HTTP response"),
+            ("SSH-2.0 200\r\n\r\n", "not HTTP"),
+            ("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\na", "end of file"),
+        ] {
+            let error = get(other, true, 9).await.expect_err(other).to_string();
+            assert!(error.contains(expected), "{other:?}: {error}");
         }
     }
 }
