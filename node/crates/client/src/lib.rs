@@ -1,5 +1,6 @@
-//! A gRPC client over one HTTP/2 connection that uses little CPU time: a load generator on the same
-//! machine competes with the servers for it.
+//! The gRPC client of all programs, over one HTTP/2 connection, and their HTTP client ([`Page`]).
+//!
+//! It uses little CPU time: a load generator on the same machine competes with the servers for it.
 //!
 //! ```text
 //!   Connection ── cloned per client ── unary(path, request) ─▶ response
@@ -19,6 +20,7 @@ mod security;
 use std::fmt;
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
@@ -28,6 +30,7 @@ use h2::{Ping, PingPong, RecvStream, SendStream};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, TE, USER_AGENT};
 use http::{Method, Request, Uri};
 use prost::Message;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 
 use frame::Messages;
@@ -41,6 +44,11 @@ pub use security::Security;
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// HTTP/2 flow-control window of a connection, shared by its streams.
 const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
+
+/// The window of a connection to an untrusted server, and so the most data that it can have unread.
+const UNTRUSTED_WINDOW_BYTES: u32 = 4 << 20;
+/// The headers or the trailers of its response, which contain the text of an error.
+const UNTRUSTED_HEADERS_BYTES_MAX: u32 = 16 << 10;
 
 /// Why a call failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -64,6 +72,18 @@ impl Error {
         matches!(self, Self::Broken(_))
     }
 
+    /// Whether the server has returned this error. etcd's protocol distinguishes errors by their
+    /// texts, and a Quorate member may add a reason.
+    pub fn is(&self, error: &api::Error) -> bool {
+        let Self::Status { text, .. } = self else { return false };
+        let rest = text.strip_prefix(error.text());
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(": "))
+    }
+
+    fn unconnected(endpoint: &str, error: impl fmt::Display) -> Self {
+        Self::broken(&format!("cannot connect to {endpoint}"), error)
+    }
+
     fn broken(what: &str, error: impl fmt::Display) -> Self {
         Self::Broken(format!("{what}: {error}"))
     }
@@ -83,6 +103,7 @@ pub struct Reply {
 pub struct Connection {
     sender: SendRequest<Bytes>,
     template: Request<()>,
+    response_bytes_max: u64,
     /// Notified of received data, if the connection responds to it with a ping.
     received: Option<Arc<Notify>>,
 }
@@ -132,21 +153,33 @@ impl Connection {
         Ok(connection)
     }
 
+    /// A connection on a socket that the caller has opened, to a server that must not be able to
+    /// fill this program's memory. Also call [`Connection::limit_responses`].
+    pub async fn to_untrusted(
+        socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        endpoint: &str,
+    ) -> Result<Self, Error> {
+        let mut settings = h2::client::Builder::new();
+        settings
+            .initial_connection_window_size(UNTRUSTED_WINDOW_BYTES)
+            .max_header_list_size(UNTRUSTED_HEADERS_BYTES_MAX);
+        Ok(Self::start(socket, endpoint, settings).await?.0)
+    }
+
     async fn handshake_within(
         endpoint: &str,
         security: &Security,
         limit: Duration,
     ) -> Result<(Self, Option<PingPong>), Error> {
-        let failed = format!("cannot connect to {endpoint}");
         let open = async {
             let (connection, mut pings) = Self::handshake(endpoint, security).await?;
             if let Some(pings) = &mut pings {
                 let pong = pings.ping(Ping::opaque()).await;
-                pong.map_err(|error| Error::broken(&failed, error))?;
+                pong.map_err(|error| Error::unconnected(endpoint, error))?;
             }
             Ok((connection, pings))
         };
-        let late = |_| Error::broken(&failed, format!("no answer within {limit:?}"));
+        let late = |_| Error::unconnected(endpoint, format!("no answer within {limit:?}"));
         tokio::time::timeout(limit, open).await.map_err(late)?
     }
 
@@ -154,24 +187,41 @@ impl Connection {
         endpoint: &str,
         security: &Security,
     ) -> Result<(Self, Option<PingPong>), Error> {
-        let broken = |error: &dyn fmt::Display| {
-            Error::broken(&format!("cannot connect to {endpoint}"), error)
-        };
         let socket = security.connect(endpoint, Protocol::Grpc).await;
-        let socket = socket.map_err(|error| broken(&error))?;
-        let (sender, mut driver) = h2::client::Builder::new()
+        let socket = socket.map_err(|error| Error::unconnected(endpoint, error))?;
+        let mut settings = h2::client::Builder::new();
+        settings.initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+        Self::start(socket, endpoint, settings).await
+    }
+
+    async fn start(
+        socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        endpoint: &str,
+        mut settings: h2::client::Builder,
+    ) -> Result<(Self, Option<PingPong>), Error> {
+        let (sender, mut driver) = settings
             .initial_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .enable_push(false)
             .handshake(Gather::new(socket))
             .await
-            .map_err(|error| broken(&error))?;
+            .map_err(|error| Error::unconnected(endpoint, error))?;
         let pings = driver.ping_pong();
         // If the driver ends, each stream of the connection returns an error.
         tokio::spawn(driver);
         let template = template(endpoint)?;
-        let connection = Self { sender, template, received: None };
+        let connection = Self { sender, template, response_bytes_max: u64::MAX, received: None };
         Ok((connection, pings))
+    }
+
+    /// Whether it accepts further calls: it has neither ended nor received a GOAWAY.
+    pub fn is_open(&self) -> bool {
+        let ready = self.sender.clone().poll_ready(&mut Context::from_waker(Waker::noop()));
+        !matches!(ready, Poll::Ready(Err(_)))
+    }
+
+    /// Later calls, except for an [`Exchange`], fail as soon as their response exceeds this size.
+    pub fn limit_responses(&mut self, bytes_max: u64) {
+        self.response_bytes_max = bytes_max;
     }
 
     /// Sends a header with every later call. `name` must be in lower case.
@@ -230,17 +280,29 @@ impl Connection {
         }
         let mut reply = Reply::default();
         let mut messages = Messages::default();
+        let mut awaits_message = keep;
         while let Some(data) = body.data().await {
             let data =
                 data.map_err(|error| Error::broken("the response was interrupted", error))?;
             reply.bytes += data.len() as u64;
+            if reply.bytes > self.response_bytes_max {
+                let text = format!("the response has more than {} bytes", self.response_bytes_max);
+                return Err(Error::Broken(text));
+            }
             release(&mut body, data.len(), self.received.as_deref())?;
-            if keep && reply.message.is_empty() {
+            if awaits_message {
                 messages.push(data);
-                reply.message = messages.next()?.unwrap_or_default();
+                if let Some(message) = messages.next()? {
+                    reply.message = message;
+                    awaits_message = false;
+                }
             }
         }
         finish(&head.headers, &mut body).await?;
+        // No bytes are a valid message of every type, such as a member list without members.
+        if awaits_message {
+            return Err(Error::Broken("the response has no complete message".to_owned()));
+        }
         Ok(reply)
     }
 
@@ -425,6 +487,64 @@ mod tests {
         let opened = Connection::open_within(&endpoint, &Security::default(), limit).await;
         let expected = format!("cannot connect to {endpoint}: no answer within 100ms");
         assert_eq!(opened.expect_err("no response").to_string(), expected);
+    }
+
+    /// A connection to a server that responds to one call with this data and the status OK, and closes it.
+    async fn responding_with(data: &'static [u8]) -> Connection {
+        let (socket, other_end) = tokio::io::duplex(1 << 16);
+        tokio::spawn(async move {
+            let mut server = h2::server::handshake(other_end).await.unwrap();
+            let (_request, mut respond) = server.accept().await.unwrap().unwrap();
+            let mut body = respond.send_response(http::Response::new(()), false).unwrap();
+            body.send_data(Bytes::from_static(data), false).unwrap();
+            let status = (HeaderName::from_static("grpc-status"), HeaderValue::from(0));
+            body.send_trailers(HeaderMap::from_iter([status])).unwrap();
+            server.graceful_shutdown();
+            while server.accept().await.is_some() {}
+        });
+        Connection::to_untrusted(socket, "a:1").await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_unary_response_has_a_complete_message_within_the_limit() {
+        let log_in = async |data, bytes_max| {
+            let mut connection = responding_with(data).await;
+            connection.limit_responses(bytes_max);
+            connection.log_in("a", "b").await.map_err(|error| error.to_string())
+        };
+        let token = b"\0\0\0\0\x03\x12\x01t";
+        assert_eq!(log_in(token, 8).await, Ok(Some("t".to_owned())));
+        assert_eq!(log_in(token, 7).await.unwrap_err(), "the response has more than 7 bytes");
+        assert_eq!(log_in(&[0; 5], 8).await, Ok(Some(String::new())));
+        for incomplete in [&token[..0], &token[..7]] {
+            let error = log_in(incomplete, 8).await.unwrap_err();
+            assert_eq!(error, "the response has no complete message");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_is_open_until_the_server_ends_it() {
+        let mut connection = responding_with(&[0; 5]).await;
+        assert!(connection.is_open());
+        connection.log_in("a", "b").await.unwrap();
+        let ended = async {
+            while connection.is_open() {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), ended).await.expect("GOAWAY is noticed");
+    }
+
+    #[test]
+    fn an_error_of_etcd_is_no_other_one_with_or_without_a_reason() {
+        for sent in api::Error::ALL {
+            for reason in ["", ": why"] {
+                let error = Error::Status { code: 2, text: format!("{}{reason}", sent.text()) };
+                for other in api::Error::ALL {
+                    assert_eq!(error.is(other), other.text() == sent.text(), "{error}, {other}");
+                }
+            }
+        }
     }
 
     #[test]
