@@ -112,23 +112,17 @@ pub(crate) async fn grpc_server(answer: Result<Vec<u8>, tonic::Status>) -> Strin
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
     let listener = listener.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("bound"));
-    let (frame, code, text) = match answer {
+    let (frame, status) = match answer {
         Ok(message) => {
             let length = u32::try_from(message.len()).expect("a message of gRPC");
             let frame = [&[0][..], &length.to_be_bytes(), &message].concat();
-            (frame, tonic::Code::Ok, String::new())
+            (frame, tonic::Status::ok(""))
         }
-        Err(status) => (Vec::new(), status.code(), status.message().to_owned()),
+        Err(status) => (Vec::new(), status),
     };
     let service = hyper::service::service_fn(move |_| {
-        let trailer = |name, value: &str| {
-            let value = http::HeaderValue::from_str(value).expect("printable ASCII");
-            (http::HeaderName::from_static(name), value)
-        };
-        let trailers = http::HeaderMap::from_iter([
-            trailer("grpc-status", &i32::from(code).to_string()),
-            trailer("grpc-message", &text),
-        ]);
+        let mut trailers = http::HeaderMap::new();
+        status.add_header(&mut trailers).expect("printable ASCII");
         let body = Full::new(Bytes::from(frame.clone()));
         let body = body.with_trailers(std::future::ready(Some(Ok(trailers))));
         let response =

@@ -3,32 +3,26 @@
 //! Every call has a deadline, and every failure is a value: a member that does not respond is
 //! neither healthy nor lost.
 
+pub(crate) mod call;
 pub(crate) mod compare;
+mod connections;
 pub(crate) mod credentials;
 mod identify;
 pub(crate) mod login;
+mod methods;
 mod peers;
 mod usage;
 mod verdict;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use api::etcdserverpb::auth_client::AuthClient;
-use api::etcdserverpb::cluster_client::ClusterClient;
-use api::etcdserverpb::kv_client::KvClient;
-use api::etcdserverpb::maintenance_client::MaintenanceClient;
-use parking_lot::Mutex;
+use http::HeaderValue;
 use quorum::{DISK_TEST_TIME_MAX, Fault, Finding, TEST_DISKS_METADATA};
 use sha2::{Digest as _, Sha256};
-use tonic::Request;
-use tonic::metadata::AsciiMetadataValue;
-use tonic::service::Interceptor;
-use tonic::service::interceptor::InterceptedService;
-use tonic::transport::{Channel, Endpoint};
 
+use crate::member_client::connections::Connections;
 use crate::member_client::credentials::Credentials;
 use crate::member_client::login::Login;
 
@@ -41,14 +35,6 @@ pub(crate) const CALL: Duration = Duration::from_secs(9);
 /// Defragmentation copies the whole database.
 const LONG_CALL: Duration = Duration::from_secs(120);
 
-/// When there are more connections, all are closed, and with them those of deleted members. Two for
-/// every cluster of a large installation.
-const CONNECTIONS_MAX: usize = 2048;
-
-/// Bytes of one response. A tenant chooses the image of its members and with it their responses,
-/// and one operator serves all tenants, so a longer response is an error.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
-
 /// Members in a list: seven voters, their learners, and members of another cluster that is being
 /// taken over. A longer list is rejected before it is processed.
 const MEMBERS_MAX: usize = 32;
@@ -59,27 +45,23 @@ const ALARMS_MAX: usize = 4 * MEMBERS_MAX;
 /// Request metadata that makes a membership call conditional, see docs/machines/membership.md.
 const EXPECTED: &str = "quorate-expected-membership";
 
-/// Response metadata with the reason of an error whose text is etcd's, which clients compare.
-const REASON: &str = "quorate-reason";
-
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("{url:?} is not a valid address of a member: {source}")]
-    Address { url: String, source: tonic::transport::Error },
+    #[error("{what}: cannot connect to {url}: {source}")]
+    Unconnected { what: &'static str, url: String, source: std::io::Error },
     #[error("{what}: no answer within {within:?}")]
     Silent { what: &'static str, within: Duration },
     /// a list that is longer than that of any cluster
     #[error("{what}: the list has {found} entries, at most {most} are expected")]
     TooMany { what: &'static str, found: usize, most: usize },
-    #[error("{what}: {}", words(.status))]
-    Refused { what: &'static str, status: Box<tonic::Status> },
+    #[error("{what}: {}", words(.error))]
+    Refused { what: &'static str, error: client::Error },
 }
 
 impl Error {
-    /// Whether the member returned this error. etcd's protocol distinguishes errors by their exact
-    /// texts, which are in the table of `api`.
-    pub(crate) fn is(&self, error: &api::Error) -> bool {
-        matches!(self, Error::Refused { status, .. } if status.message() == error.text())
+    /// Whether the member returned this error.
+    pub(crate) fn is(&self, expected: &api::Error) -> bool {
+        matches!(self, Error::Refused { error, .. } if error.is(expected))
     }
 
     /// Whether a login could help.
@@ -90,48 +72,23 @@ impl Error {
     }
 }
 
-/// The error's text, with the reason that a Quorate member adds in metadata.
-fn words(status: &tonic::Status) -> String {
-    let text = match status.message() {
-        "" => status.code().to_string(),
-        text => text.to_owned(),
-    };
-    let reason = status.metadata().get(REASON);
-    match reason.and_then(|reason| reason.to_str().ok()) {
-        Some(reason) => format!("{text}: {reason}"),
-        None => text,
+/// A member's text without its code, which adds nothing for a user.
+fn words(error: &client::Error) -> String {
+    match error {
+        client::Error::Status { text, .. } if !text.is_empty() => text.clone(),
+        other => other.to_string(),
     }
 }
 
 /// Connections to members, reused by the next reconcile.
 #[derive(Clone, Default)]
 pub(crate) struct Members {
-    channels: Arc<Mutex<HashMap<String, Connection>>>,
+    connections: Arc<Connections>,
     /// for `https` URLs
     credentials: Option<Credentials>,
     login: Option<Arc<Login>>,
     /// Client URLs of etcd members. Their certificates have their own hosts, not the cluster's name.
     etcd_urls: Arc<[String]>,
-}
-
-/// Adds the token of a login to each request.
-#[derive(Clone)]
-struct Token(Option<AsciiMetadataValue>);
-
-impl Interceptor for Token {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, tonic::Status> {
-        if let Some(token) = &self.0 {
-            request.metadata_mut().insert("token", token.clone());
-        }
-        Ok(request)
-    }
-}
-
-type Authorized = InterceptedService<Channel, Token>;
-
-struct Connection {
-    channel: Channel,
-    credentials: Option<Credentials>,
 }
 
 /// The status of one member, from itself.
@@ -173,7 +130,12 @@ pub(crate) struct MemberList {
 impl Members {
     /// The same connections, for a cluster with these credentials.
     pub(crate) fn with(&self, credentials: Option<Credentials>, login: Option<Arc<Login>>) -> Self {
-        Self { channels: Arc::clone(&self.channels), credentials, login, etcd_urls: Arc::default() }
+        Self {
+            connections: Arc::clone(&self.connections),
+            credentials,
+            login,
+            etcd_urls: Arc::default(),
+        }
     }
 
     /// The same client, which also reaches members of etcd at these URLs.
@@ -194,42 +156,6 @@ impl Members {
         } else {
             credentials
         }
-    }
-
-    pub(crate) fn channel(&self, url: &str) -> Result<Channel, Error> {
-        let credentials = self.credentials_for(url);
-        let credentials = credentials.as_ref();
-        let mut channels = self.channels.lock();
-        if let Some(known) = channels.get(url) {
-            let same = match (&known.credentials, credentials) {
-                (Some(known), Some(credentials)) => known.is(credentials),
-                (known, credentials) => known.is_none() && credentials.is_none(),
-            };
-            if same {
-                return Ok(known.channel.clone());
-            }
-        }
-        let endpoint = Endpoint::from_shared(url.to_owned())
-            .map_err(|source| Error::Address { url: url.to_owned(), source })?;
-        let endpoint = endpoint.connect_timeout(ASK).tcp_nodelay(true);
-        let channel =
-            match credentials.cloned() {
-                None => endpoint.connect_lazy(),
-                Some(credentials) => endpoint.connect_with_connector_lazy(tower::service_fn(
-                    move |uri: http::Uri| credentials.clone().connect(uri),
-                )),
-            };
-        if channels.len() >= CONNECTIONS_MAX {
-            channels.clear();
-        }
-        let connection = Connection { channel: channel.clone(), credentials: credentials.cloned() };
-        channels.insert(url.to_owned(), connection);
-        Ok(channel)
-    }
-
-    /// Drops the connection, so that the next call opens a new one.
-    fn forget(&self, url: &str) {
-        self.channels.lock().remove(url);
     }
 
     /// Repeats a request after a login, if the member has denied it.
@@ -277,25 +203,18 @@ impl Members {
         &self,
         urls: &[String],
         passwords: &[String],
-    ) -> Result<(AsciiMetadataValue, String), String> {
+    ) -> Result<(HeaderValue, String), String> {
         let mut why = "its Secret is missing, or has no password under that key".to_owned();
         let deadline = tokio::time::Instant::now() + CALL;
         'members: for url in urls {
             for password in passwords {
-                let request =
-                    pb::AuthenticateRequest { name: "root".to_owned(), password: password.clone() };
-                let channel = self.channel(url).map_err(|error| error.to_string())?;
-                let mut client =
-                    AuthClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-                let call = answer("login", 2 * ASK, client.authenticate(request));
+                let call =
+                    self.call(url, "login", 2 * ASK).with_token(None).log_in("root", password);
                 let Ok(result) = tokio::time::timeout_at(deadline, call).await else {
                     return Err(format!("no member has answered within {CALL:?}"));
                 };
                 let error = match result {
-                    Ok(response) => {
-                        let token = response.token.parse().map_err(|_| "the token is not ASCII")?;
-                        return Ok((token, password.clone()));
-                    }
+                    Ok(token) => return Ok((token, password.clone())),
                     Err(error) => error,
                 };
                 why = error.to_string();
@@ -316,15 +235,13 @@ impl Members {
             if error.is_denial() {
                 return Silence::Denied;
             }
-            self.forget(url);
+            self.connections.forget(url);
             Silence::Unreachable
         })
     }
 
     async fn status_and_read(&self, url: &str) -> Result<MemberStatus, Error> {
-        let mut client = self.maintenance(url)?;
-        let status = client.status(bounded(pb::StatusRequest {}, ASK));
-        let status = answer("status", ASK, status).await?;
+        let status = self.call(url, "status", ASK).send(pb::StatusRequest {}).await?;
         let (served, warnings) = futures::join!(self.serves_read(url, &status), self.warnings(url));
         Ok(MemberStatus { served: served?, status, warnings })
     }
@@ -343,9 +260,7 @@ impl Members {
         };
         // Half of the time: without a quorum the read gets no response, and the status has to count
         // all the same.
-        let mut client = self.kv(url)?;
-        let read = client.range(bounded(read, ASK / 2));
-        match answer("read", ASK / 2, read).await {
+        match self.call(url, "read", ASK / 2).send(read).await {
             Ok(_) => Ok(true),
             // etcd 3.5 returns its status to every client.
             Err(error) if error.is_denial() && self.login.is_some() => Err(error),
@@ -353,7 +268,7 @@ impl Members {
             Err(error)
                 if error.is(&api::Error::Withdrawn) || error.is(&api::Error::NotExecuted) =>
             {
-                self.forget(url);
+                self.connections.forget(url);
                 Ok(false)
             }
             // A user or a role was changed during the read.
@@ -363,12 +278,9 @@ impl Members {
 
     /// Reads a member's status after it has tested its disks. etcd ignores the request for a test.
     pub(crate) async fn test_disks(&self, url: &str) -> Result<pb::StatusResponse, Error> {
-        let call = || async {
-            let mut request = bounded(pb::StatusRequest {}, DISK_TEST_TIME_MAX);
-            let test = AsciiMetadataValue::from_static("true");
-            request.metadata_mut().insert(TEST_DISKS_METADATA, test);
-            let mut client = self.maintenance(url)?;
-            answer("disk test", DISK_TEST_TIME_MAX, client.status(request)).await
+        let call = || {
+            let call = self.call(url, "disk test", DISK_TEST_TIME_MAX);
+            call.with_metadata(TEST_DISKS_METADATA, "true").send(pb::StatusRequest {})
         };
         self.logged_in(url, call).await
     }
@@ -386,18 +298,15 @@ impl Members {
     }
 
     async fn members_of(&self, url: &str) -> Result<pb::MemberListResponse, Error> {
-        let mut client = self.cluster(url)?;
-        let list = client.member_list(bounded(pb::MemberListRequest { linearizable: true }, ASK));
-        let list = answer("member list", ASK, list).await?;
+        let request = pb::MemberListRequest { linearizable: true };
+        let list = self.call(url, "member list", ASK).send(request).await?;
         few("member list", list.members.len(), MEMBERS_MAX)?;
         Ok(list)
     }
 
     async fn member_list_of(&self, url: &str) -> Result<MemberList, Error> {
         let list = self.members_of(url).await?;
-        let mut client = self.maintenance(url)?;
-        let alarms = client.alarm(bounded(pb::AlarmRequest::default(), ASK));
-        let alarms = answer("alarms", ASK, alarms).await?;
+        let alarms = self.call(url, "alarms", ASK).send(pb::AlarmRequest::default()).await?;
         few("alarms", alarms.alarms.len(), ALARMS_MAX)?;
         Ok(MemberList {
             header: list.header.unwrap_or_default(),
@@ -409,9 +318,6 @@ impl Members {
 
     /// Whether the store is compacted beyond this revision.
     pub(crate) async fn is_compacted(&self, url: &str, revision: i64) -> bool {
-        let Ok(mut client) = self.kv(url) else {
-            return false;
-        };
         let read = pb::RangeRequest {
             key: bytes::Bytes::from_static(b"quorate-operator"),
             count_only: true,
@@ -419,8 +325,8 @@ impl Members {
             revision,
             ..pb::RangeRequest::default()
         };
-        let read = client.range(bounded(read, ASK));
-        answer("read", ASK, read).await.is_err_and(|error| error.is(&api::Error::Compacted))
+        let read = self.call(url, "read", ASK).send(read).await;
+        read.is_err_and(|error| error.is(&api::Error::Compacted))
     }
 
     pub(crate) async fn add_learner(
@@ -431,15 +337,13 @@ impl Members {
     ) -> Result<(), Error> {
         let request =
             pb::MemberAddRequest { peer_urls: vec![peer_url.to_owned()], is_learner: true };
-        let mut client = self.cluster(url)?;
-        let call = client.member_add(conditional(request, expected));
-        answer("member add", CALL, call).await.map(drop)
+        let call = self.call(url, "member add", CALL).with_metadata(EXPECTED, expected);
+        call.send(request).await.map(drop)
     }
 
     pub(crate) async fn promote(&self, url: &str, id: u64, expected: &str) -> Result<(), Error> {
-        let mut client = self.cluster(url)?;
-        let call = client.member_promote(conditional(pb::MemberPromoteRequest { id }, expected));
-        answer("member promote", CALL, call).await.map(drop)
+        let call = self.call(url, "member promote", CALL).with_metadata(EXPECTED, expected);
+        call.send(pb::MemberPromoteRequest { id }).await.map(drop)
     }
 
     /// Replaces the peer URL of a member.
@@ -451,30 +355,27 @@ impl Members {
         expected: &str,
     ) -> Result<(), Error> {
         let request = pb::MemberUpdateRequest { id, peer_urls: vec![peer_url.to_owned()] };
-        let mut client = self.cluster(url)?;
-        let call = client.member_update(conditional(request, expected));
-        answer("member update", CALL, call).await.map(drop)
+        let call = self.call(url, "member update", CALL).with_metadata(EXPECTED, expected);
+        call.send(request).await.map(drop)
     }
 
     pub(crate) async fn remove(&self, url: &str, id: u64, expected: &str) -> Result<(), Error> {
-        let mut client = self.cluster(url)?;
-        let call = client.member_remove(conditional(pb::MemberRemoveRequest { id }, expected));
-        answer("member remove", CALL, call).await.map(drop)
+        let call = self.call(url, "member remove", CALL).with_metadata(EXPECTED, expected);
+        call.send(pb::MemberRemoveRequest { id }).await.map(drop)
     }
 
     /// To be called on the leader.
     pub(crate) async fn move_leader(&self, url: &str, to: u64) -> Result<(), Error> {
-        let mut client = self.maintenance(url)?;
-        let call = client.move_leader(bounded(pb::MoveLeaderRequest { target_id: to }, CALL));
-        answer("move leader", CALL, call).await.map(drop)
+        self.call(url, "move leader", CALL)
+            .send(pb::MoveLeaderRequest { target_id: to })
+            .await
+            .map(drop)
     }
 
     /// Compacts, and waits until the space is free within the database file.
     pub(crate) async fn compact(&self, url: &str, revision: i64) -> Result<(), Error> {
         let request = pb::CompactionRequest { revision, physical: true };
-        let mut client = self.kv(url)?;
-        let call = client.compact(bounded(request, LONG_CALL));
-        match answer("compact", LONG_CALL, call).await {
+        match self.call(url, "compact", LONG_CALL).send(request).await {
             // Another client has compacted to this revision.
             Err(error) if error.is(&api::Error::Compacted) => Ok(()),
             done => done.map(drop),
@@ -482,9 +383,7 @@ impl Members {
     }
 
     pub(crate) async fn defragment(&self, url: &str) -> Result<(), Error> {
-        let mut client = self.maintenance(url)?;
-        let call = client.defragment(bounded(pb::DefragmentRequest {}, LONG_CALL));
-        answer("defragment", LONG_CALL, call).await.map(drop)
+        self.call(url, "defragment", LONG_CALL).send(pb::DefragmentRequest {}).await.map(drop)
     }
 
     pub(crate) async fn disarm(
@@ -498,27 +397,7 @@ impl Members {
             member_id: member,
             alarm: alarm.into(),
         };
-        let mut client = self.maintenance(url)?;
-        let call = client.alarm(bounded(request, CALL));
-        answer("disarm", CALL, call).await.map(drop)
-    }
-
-    fn authorized(&self, url: &str) -> Result<Authorized, Error> {
-        let token = Token(self.login().and_then(|login| login.token(url)));
-        Ok(InterceptedService::new(self.channel(url)?, token))
-    }
-
-    fn cluster(&self, url: &str) -> Result<ClusterClient<Authorized>, Error> {
-        Ok(ClusterClient::new(self.authorized(url)?).max_decoding_message_size(ANSWER_BYTES_MAX))
-    }
-
-    fn kv(&self, url: &str) -> Result<KvClient<Authorized>, Error> {
-        Ok(KvClient::new(self.authorized(url)?).max_decoding_message_size(ANSWER_BYTES_MAX))
-    }
-
-    fn maintenance(&self, url: &str) -> Result<MaintenanceClient<Authorized>, Error> {
-        let client = MaintenanceClient::new(self.authorized(url)?);
-        Ok(client.max_decoding_message_size(ANSWER_BYTES_MAX))
+        self.call(url, "disarm", CALL).send(request).await.map(drop)
     }
 }
 
@@ -531,39 +410,8 @@ async fn within_ask<T>(
     result.unwrap_or(Err(Error::Silent { what, within: ASK }))
 }
 
-/// Waits for the whole response: gRPC's deadline ends with its first byte.
-pub(crate) async fn answer<T>(
-    what: &'static str,
-    within: Duration,
-    call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
-) -> Result<T, Error> {
-    match tokio::time::timeout(within, call).await {
-        Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(status)) => Err(refused(what)(status)),
-        Err(_) => Err(Error::Silent { what, within }),
-    }
-}
-
 fn few(what: &'static str, found: usize, most: usize) -> Result<(), Error> {
     if found <= most { Ok(()) } else { Err(Error::TooMany { what, found, most }) }
-}
-
-fn refused(what: &'static str) -> impl FnOnce(tonic::Status) -> Error {
-    move |status| Error::Refused { what, status: Box::new(status) }
-}
-
-fn bounded<T>(message: T, at_most: Duration) -> Request<T> {
-    let mut request = Request::new(message);
-    request.set_timeout(at_most);
-    request
-}
-
-fn conditional<T>(message: T, expected: &str) -> Request<T> {
-    let mut request = bounded(message, CALL);
-    if let Ok(value) = expected.parse() {
-        request.metadata_mut().insert(EXPECTED, value);
-    }
-    request
 }
 
 /// The digest of a member list, as described in docs/machines/membership.md.
@@ -607,17 +455,20 @@ mod tests {
     }
 
     /// etcd's text is only that a learner is not in sync, and not that its disk is full.
-    #[test]
-    fn a_refusal_has_the_reason_that_the_member_gives() {
+    #[tokio::test]
+    async fn a_refusal_has_the_reason_that_the_member_gives() {
         let text = "etcdserver: can only promote a learner member which is in sync with leader";
         let mut status = tonic::Status::failed_precondition(text);
-        let refused = |status: &tonic::Status| refused("member promote")(status.clone());
-        assert_eq!(refused(&status).to_string(), format!("member promote: {text}"));
+        let refused = async |status: &tonic::Status| {
+            let url = grpc_server(Err(status.clone())).await;
+            Members::default().promote(&url, 1, "digest").await.expect_err("it is refused")
+        };
+        assert_eq!(refused(&status).await.to_string(), format!("member promote: {text}"));
         let reason =
             "the learner has entries up to 7 of 9 and cannot catch up: it is not connected";
         let value = reason.parse().expect("printable ASCII");
-        status.metadata_mut().insert(REASON, value);
-        let error = refused(&status);
+        status.metadata_mut().insert("quorate-reason", value);
+        let error = refused(&status).await;
         assert_eq!(error.to_string(), format!("member promote: {text}: {reason}"));
         assert!(error.is(&api::Error::LearnerNotReady));
     }

@@ -25,7 +25,7 @@ pub(crate) const CRATES: &[Crate] = &[
     normal("api", &[]),
     normal("raftpb", &[]),
     pure("quorum", &[]),
-    pure("migration", &["quorum"]),
+    pure("migration", &["api", "quorum"]),
     pure("health", &["quorum"]),
     pure("http2", &[]),
     pure("servemux", &[]),
@@ -225,6 +225,7 @@ pub(crate) const CRATES: &[Crate] = &[
         &[
             "api",
             "certificates",
+            "client",
             "crd",
             "health",
             "manifests",

@@ -75,7 +75,7 @@ pub(crate) async fn ensure_auth(
     if old != Some(&recorded) {
         return write_auth_status(scope, current, Some(recorded)).await;
     }
-    let client = Client::new(&scope.members(), leader_url)?;
+    let client = Client::new(scope.members(), leader_url);
     let mut desired = changes::desired(&cluster.spec.auth, &client_user);
     if !current.objects.keeps_tls() {
         changes::remove_certificate_accounts(&mut desired, &cluster.spec.auth);

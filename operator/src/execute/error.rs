@@ -284,7 +284,7 @@ mod tests {
         let text = "etcdserver: unhealthy cluster";
         let error = member_client::Error::Refused {
             what: "member add",
-            status: Box::new(tonic::Status::unavailable(text)),
+            error: client::Error::Status { code: 14, text: text.to_owned() },
         };
         let observed = fixture.plan(responses.clone(), 1000).observed;
         assert_eq!(

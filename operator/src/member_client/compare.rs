@@ -4,15 +4,14 @@
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use api::etcdserverpb::auth_client::AuthClient;
-use api::etcdserverpb::lease_client::LeaseClient;
-use bytes::Bytes;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use migration::agreement::requests::{self, Calls, Method};
 use migration::agreement::{self, Agreement, Auth, Count, Doubt, Hash, Position, Refusal};
+use prost::Message;
 use quorum::MemberId;
 use tokio::time::Instant;
 
-use super::{CALL, Error, LONG_CALL, Members, answer, bounded, digest};
+use super::call::RESPONSE_BYTES_MAX;
+use super::{CALL, Error, LONG_CALL, Members, digest};
 
 /// The pause before a member that lags is asked again.
 const LAG_PAUSE: Duration = Duration::from_millis(100);
@@ -20,8 +19,8 @@ const LAG_PAUSE: Duration = Duration::from_millis(100);
 /// The pauses of one comparison end after this time, and it fails.
 const LAG_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Requests for the TTL of a lease that are in flight.
-const TTL_REQUESTS_MAX: usize = 32;
+/// The list of leases: about 350,000 IDs.
+const LEASES_BYTES_MAX: u64 = 4 << 20;
 
 /// A member, and a client URL at which it has answered.
 pub(crate) struct Reached {
@@ -77,8 +76,8 @@ impl Members {
     }
 
     async fn listed(&self, url: &str) -> Result<Listed, Error> {
-        let request = bounded(pb::MemberListRequest { linearizable: false }, CALL);
-        let list = answer("member list", CALL, self.cluster(url)?.member_list(request)).await?;
+        let request = pb::MemberListRequest { linearizable: false };
+        let list = self.call(url, "member list", CALL).send(request).await?;
         let inactive = self.unreached_peers(url).await;
         let unreached = list.members.iter().find(|member| inactive.contains(&member.id));
         Ok(Listed {
@@ -131,41 +130,40 @@ fn verdict(agreement: Agreement, members: &[Reached]) -> Result<Option<String>, 
     }
 }
 
-impl Requests<'_> {
-    fn url(&self, id: MemberId) -> &str {
-        let member = self.members.iter().find(|member| member.id == id);
-        member.map_or("", |member| &member.url)
+impl Calls for Requests<'_> {
+    async fn call<Response: Message + Default>(
+        &self,
+        member: MemberId,
+        method: Method,
+        request: &impl Message,
+    ) -> Result<Response, String> {
+        let (what, within, bytes_max) = match method {
+            Method::Status => ("status", CALL, RESPONSE_BYTES_MAX),
+            Method::ReadAhead => ("read ahead", LONG_CALL, RESPONSE_BYTES_MAX),
+            Method::Leases => ("list of leases", CALL, LEASES_BYTES_MAX),
+            Method::TimeToLive => ("TTL of a lease", CALL, RESPONSE_BYTES_MAX),
+            Method::Hash => ("hash", LONG_CALL, RESPONSE_BYTES_MAX),
+            Method::Count => ("count", LONG_CALL, RESPONSE_BYTES_MAX),
+            Method::AuthStatus => ("auth status", CALL, RESPONSE_BYTES_MAX),
+        };
+        let reached = self.members.iter().find(|reached| reached.id == member);
+        let url = reached.map_or("", |reached| &reached.url);
+        let call = || {
+            let call = self.client.call(url, what, within).with_bytes_max(bytes_max);
+            call.send_to(method.path(), request)
+        };
+        self.client.logged_in(url, call).await.map_err(|error| error.to_string())
     }
 }
 
 impl agreement::Members for Requests<'_> {
     async fn status(&mut self, member: MemberId) -> Result<Position, String> {
-        let client = self.client;
-        let url = self.url(member);
-        let call = || async {
-            let request = bounded(pb::StatusRequest {}, CALL);
-            answer("status", CALL, client.maintenance(url)?.status(request)).await
-        };
-        let status = client.logged_in(url, call).await.map_err(|error| error.to_string())?;
-        let header = status.header.unwrap_or_default();
-        Ok(Position {
-            member: MemberId(header.member_id),
-            revision: header.revision,
-            committed: status.raft_index,
-            applied: status.raft_applied_index,
-            version: status.version,
-        })
+        requests::status(self, member).await
     }
 
     async fn read_ahead(&mut self, member: MemberId) -> Duration {
-        let client = self.client;
-        let url = self.url(member);
-        let call = || async {
-            let request = bounded(pb::HashRequest {}, LONG_CALL);
-            answer("read ahead", LONG_CALL, client.maintenance(url)?.hash(request)).await
-        };
         let began = Instant::now();
-        let _ = client.logged_in(url, call).await;
+        requests::read_ahead(self, member).await;
         began.elapsed()
     }
 
@@ -176,75 +174,19 @@ impl agreement::Members for Requests<'_> {
     }
 
     async fn shortest_ttl(&mut self, member: MemberId) -> Result<Option<Duration>, String> {
-        let client = self.client;
-        let url = self.url(member);
-        let call = || async {
-            let mut service = LeaseClient::new(client.authorized(url)?);
-            let request = bounded(pb::LeaseLeasesRequest {}, CALL);
-            let list = answer("list of leases", CALL, service.lease_leases(request)).await?;
-            let requests =
-                stream::iter(list.leases).map(|lease| {
-                    let mut service = service.clone();
-                    let request =
-                        bounded(pb::LeaseTimeToLiveRequest { id: lease.id, keys: false }, CALL);
-                    async move {
-                        answer("TTL of a lease", CALL, service.lease_time_to_live(request)).await
-                    }
-                });
-            requests.buffer_unordered(TTL_REQUESTS_MAX).try_collect::<Vec<_>>().await
-        };
-        let leases = client.logged_in(url, call).await.map_err(|error| error.to_string())?;
-        Ok(agreement::shortest_ttl(leases.iter().map(|lease| lease.granted_ttl)))
+        requests::shortest_ttl(self, member).await
     }
 
     async fn hash(&mut self, member: MemberId, revision: i64) -> Result<Hash, Refusal> {
-        let client = self.client;
-        let url = self.url(member);
-        let call = || async {
-            let request = bounded(pb::HashKvRequest { revision }, LONG_CALL);
-            answer("hash", LONG_CALL, client.maintenance(url)?.hash_kv(request)).await
-        };
-        let hash = client.logged_in(url, call).await.map_err(|error| refusal(&error))?;
-        let header = hash.header.unwrap_or_default();
-        Ok(Hash {
-            member: MemberId(header.member_id),
-            current_revision: header.revision,
-            compact_revision: hash.compact_revision,
-            hash: hash.hash,
-        })
+        requests::hash(self, member, revision).await.map_err(Refusal::of)
     }
 
     async fn count(&mut self, member: MemberId, revision: i64) -> Result<Count, Refusal> {
-        let client = self.client;
-        let url = self.url(member);
-        let call = || async {
-            let all_keys = pb::RangeRequest {
-                key: Bytes::from_static(b"\0"),
-                range_end: Bytes::from_static(b"\0"),
-                count_only: true,
-                serializable: true,
-                revision,
-                ..pb::RangeRequest::default()
-            };
-            answer("count", LONG_CALL, client.kv(url)?.range(bounded(all_keys, LONG_CALL))).await
-        };
-        let range = client.logged_in(url, call).await.map_err(|error| refusal(&error))?;
-        let member = MemberId(range.header.unwrap_or_default().member_id);
-        Ok(Count { member, keys: range.count })
+        requests::count(self, member, revision).await.map_err(Refusal::of)
     }
 
     async fn auth(&mut self, member: MemberId) -> Result<Auth, String> {
-        let client = self.client;
-        let url = self.url(member);
-        let call = || async {
-            let service = AuthClient::new(client.authorized(url)?);
-            let mut service = service.max_decoding_message_size(super::ANSWER_BYTES_MAX);
-            let request = bounded(pb::AuthStatusRequest {}, CALL);
-            answer("auth status", CALL, service.auth_status(request)).await
-        };
-        let status = client.logged_in(url, call).await.map_err(|error| error.to_string())?;
-        let member = MemberId(status.header.unwrap_or_default().member_id);
-        Ok(Auth { member, is_enabled: status.enabled, revision: status.auth_revision })
+        requests::auth(self, member).await
     }
 
     async fn pause(&mut self) -> bool {
@@ -253,10 +195,6 @@ impl agreement::Members for Requests<'_> {
         self.paused += began.elapsed();
         self.paused < LAG_WAIT_MAX
     }
-}
-
-fn refusal(error: &Error) -> Refusal {
-    Refusal::of(error.to_string())
 }
 
 #[cfg(test)]

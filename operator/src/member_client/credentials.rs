@@ -3,8 +3,6 @@
 use std::sync::Arc;
 
 use certificates::Content;
-use http::Uri;
-use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
 use tokio::net::TcpStream;
@@ -64,14 +62,16 @@ impl Credentials {
         Arc::ptr_eq(&self.config, &other.config) && self.server_names == other.server_names
     }
 
-    pub(crate) async fn connect(self, uri: Uri) -> std::io::Result<TokioIo<TlsStream<TcpStream>>> {
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let port = uri.port_u16().unwrap_or(443);
+    pub(super) async fn connect(
+        self,
+        host: &str,
+        port: u16,
+    ) -> std::io::Result<TlsStream<TcpStream>> {
         let connector = TlsConnector::from(self.config);
         let connect_as = |name| async {
             let stream = TcpStream::connect((host, port)).await?;
             stream.set_nodelay(true)?;
-            connector.connect(name, stream).await.map(TokioIo::new)
+            connector.connect(name, stream).await
         };
         let mut names = self.server_names.into_iter();
         let first = match names.next() {

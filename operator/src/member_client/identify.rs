@@ -1,13 +1,10 @@
 //! Asks a process that may belong to another cluster for its IDs.
 
-use std::error::Error as _;
-
 use api::etcdserverpb as pb;
-use api::etcdserverpb::maintenance_client::MaintenanceClient;
+use http::HeaderValue;
 use planner::{ClusterId, MemberId, Unidentified};
-use tonic::metadata::AsciiMetadataValue;
 
-use super::{ANSWER_BYTES_MAX, ASK, Error, Members, Token, answer, bounded};
+use super::{ASK, Error, Members};
 
 /// Characters of an error that are kept. The process chooses the text, and it goes into the status.
 const ERROR_CHARS_MAX: usize = 240;
@@ -36,7 +33,7 @@ impl Members {
         }
         let header = result.map_err(|error| {
             if !error.is_denial() {
-                self.forget(url);
+                self.connections.forget(url);
             }
             unidentified(&error)
         })?;
@@ -46,26 +43,21 @@ impl Members {
     async fn header(
         &self,
         url: &str,
-        token: Option<AsciiMetadataValue>,
+        token: Option<HeaderValue>,
     ) -> Result<pb::ResponseHeader, Error> {
-        let client = MaintenanceClient::with_interceptor(self.channel(url)?, Token(token));
-        let mut client = client.max_decoding_message_size(ANSWER_BYTES_MAX);
-        let status = client.status(bounded(pb::StatusRequest {}, ASK));
-        Ok(answer("status", ASK, status).await?.header.unwrap_or_default())
+        let status = self.call(url, "status", ASK).with_token(token).send(pb::StatusRequest {});
+        Ok(status.await?.header.unwrap_or_default())
     }
 }
 
 fn unidentified(error: &Error) -> Unidentified {
-    // The error of a connection is the last of its causes.
-    let cause = match error {
-        Error::Refused { status, .. } => {
-            std::iter::successors(status.source(), |&cause| cause.source()).last()
-        }
-        _ => None,
+    let text = match error {
+        // The caller names the address.
+        Error::Unconnected { source, .. } => source.to_string(),
+        other => other.to_string(),
     };
-    let text = cause.map_or_else(|| error.to_string(), ToString::to_string);
-    // HTTP/2 keeps only the text of an error of TLS.
-    let rejections = ["invalid peer certificate", "received fatal alert"];
+    // HTTP/2 keeps only the text of an error of TLS. After the handshake, an alert has Go's words.
+    let rejections = ["invalid peer certificate", "received fatal alert", "remote error: tls:"];
     let is_rejected = rejections.iter().any(|rejection| text.contains(rejection));
     let text = text.chars().take(ERROR_CHARS_MAX).collect();
     if is_rejected || error.is_denial() {

@@ -7,8 +7,8 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use http::HeaderValue;
 use parking_lot::Mutex;
-use tonic::metadata::AsciiMetadataValue;
 
 /// After a login that has failed, so that a wrong password causes little load.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -28,9 +28,9 @@ struct State {
     /// Client URLs of members that may be voters. A learner accepts no login.
     urls: Vec<String>,
     /// The last token, and its password.
-    accepted: Option<(AsciiMetadataValue, String)>,
+    accepted: Option<(HeaderValue, String)>,
     /// By URL, the token that the member has accepted last.
-    valid: HashMap<String, AsciiMetadataValue>,
+    valid: HashMap<String, HeaderValue>,
     /// When and why the last login has failed.
     failure: Option<(Instant, String)>,
 }
@@ -55,13 +55,13 @@ impl Login {
     }
 
     /// The token for a member: its own, or else that of the last login.
-    pub(crate) fn token(&self, url: &str) -> Option<AsciiMetadataValue> {
+    pub(crate) fn token(&self, url: &str) -> Option<HeaderValue> {
         let state = self.state.lock();
         state.valid.get(url).or(state.accepted.as_ref().map(|(token, _)| token)).cloned()
     }
 
     /// Keeps the token that a member has accepted; `None` after a denial.
-    pub(super) fn set_valid(&self, url: &str, token: Option<AsciiMetadataValue>) {
+    pub(super) fn set_valid(&self, url: &str, token: Option<HeaderValue>) {
         let valid = &mut self.state.lock().valid;
         match token {
             Some(token) => valid.insert(url.to_owned(), token),
@@ -91,7 +91,7 @@ impl Login {
         Some((urls, state.passwords.clone()))
     }
 
-    pub(super) fn record(&self, result: Result<(AsciiMetadataValue, String), String>) {
+    pub(super) fn record(&self, result: Result<(HeaderValue, String), String>) {
         let mut state = self.state.lock();
         match result {
             Ok(accepted) => {

@@ -3,10 +3,10 @@
 //! A member that only the others can reach still replicates and counts as healthy. When it leads,
 //! they cannot forward renewals to it, and leases expire. Only a metric shows this beforehand.
 
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use client::Page;
 
-use super::{CALL, Members};
+use super::credentials::Credentials;
+use super::{CALL, Members, connections};
 
 /// The page of etcd has less than a tenth of this.
 const PAGE_BYTES_MAX: u64 = 4 << 20;
@@ -15,29 +15,15 @@ impl Members {
     /// Their IDs. A member that serves no metrics at this URL has none.
     pub(super) async fn unreached_peers(&self, url: &str) -> Vec<u64> {
         let page = async {
-            let uri: http::Uri = url.parse().ok()?;
-            let address = uri.authority()?.to_string();
-            match self.credentials_for(url) {
-                Some(credentials) => {
-                    let stream = credentials.for_http1().connect(uri).await.ok()?;
-                    metrics(stream.into_inner(), &address).await
-                }
-                None => metrics(TcpStream::connect(&address).await.ok()?, &address).await,
-            }
+            let uri = url.parse().ok()?;
+            let credentials = self.credentials_for(url).map(Credentials::for_http1);
+            let socket = connections::open(&uri, credentials).await.ok()?;
+            let host = uri.authority()?.as_str();
+            Page::get_start(socket, host, "/metrics", PAGE_BYTES_MAX).await.ok()
         };
         let page = tokio::time::timeout(CALL, page).await.ok().flatten();
-        page.iter().flat_map(|text| text.lines()).filter_map(inactive_peer).collect()
+        page.iter().flat_map(|page| page.body.lines()).filter_map(inactive_peer).collect()
     }
-}
-
-/// With HTTP/1.0 the response has no chunks, and ends with the connection.
-async fn metrics(mut stream: impl AsyncRead + AsyncWrite + Unpin, host: &str) -> Option<String> {
-    let request = format!("GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.ok()?;
-    let mut page = Vec::new();
-    // A server may close a connection with TLS without announcing it.
-    let _ = stream.take(PAGE_BYTES_MAX).read_to_end(&mut page).await;
-    Some(String::from_utf8_lossy(&page).into_owned())
 }
 
 fn inactive_peer(line: &str) -> Option<u64> {
@@ -48,6 +34,8 @@ fn inactive_peer(line: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
     use super::*;
 
     #[tokio::test]

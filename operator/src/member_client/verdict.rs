@@ -3,9 +3,8 @@
 
 use api::etcdserverpb as pb;
 use health::{Finding, Level, Report, Request};
-use tonic_prost::ProstCodec;
 
-use super::{ANSWER_BYTES_MAX, ASK, Error, Members, answer, bounded};
+use super::{ASK, Error, Members};
 
 impl Members {
     /// The findings that are not in `Status`. etcd has none.
@@ -20,15 +19,7 @@ impl Members {
 
     /// It has as much time as the read next to it.
     async fn report(&self, url: &str) -> Result<Report, Error> {
-        let client = tonic::client::Grpc::new(self.authorized(url)?);
-        let mut client = client.max_decoding_message_size(ANSWER_BYTES_MAX);
-        let call = async {
-            let ready = client.ready().await;
-            ready.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
-            let path = http::uri::PathAndQuery::from_static(health::METHOD);
-            client.unary(bounded(Request {}, ASK / 2), path, ProstCodec::default()).await
-        };
-        answer("health report", ASK / 2, call).await
+        self.call(url, "health report", ASK / 2).send(Request {}).await
     }
 }
 
@@ -63,7 +54,7 @@ mod tests {
         let members = Members::default();
         let served = members.serves_read(&url, &pb::StatusResponse::default()).await;
         assert!(!served.expect("the member has answered"));
-        assert!(members.channels.lock().is_empty());
+        assert!(members.connections.is_empty());
     }
 
     #[test]

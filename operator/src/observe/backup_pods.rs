@@ -1,15 +1,15 @@
 //! The progress and the result of `quorate-backup` in a Pod: that of a backup or a schedule, or the
 //! init container that restores the data of a member.
 
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::time::Duration;
 
+use client::Page;
 use crd::{ArchiveStatus, Restored, Time};
 use k8s_openapi::api::core::v1::{ContainerState, Pod};
 use k8s_openapi::jiff::Timestamp;
 use manifests::backup::{PROGRAM, PROGRESS_PORT};
 use serde::Deserialize;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 /// A Pod that does not respond in this time counts as unreachable.
@@ -91,16 +91,14 @@ pub(crate) fn result(pod: &Pod) -> Option<Result<String, String>> {
 
 /// Queries a running command.
 pub(crate) async fn progress(pod: &Pod) -> Option<Progress> {
-    let address: IpAddr = pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()?;
+    let ip = pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()?;
+    let address = SocketAddr::new(ip, PROGRESS_PORT as u16);
     let request = async {
-        let mut stream = TcpStream::connect((address, PROGRESS_PORT as u16)).await?;
-        stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
-        let mut response = String::new();
-        stream.take(PROGRESS_BYTES_MAX).read_to_string(&mut response).await?;
-        std::io::Result::Ok(response)
+        let socket = TcpStream::connect(address).await?;
+        Page::get_start(socket, &address.to_string(), "/", PROGRESS_BYTES_MAX).await
     };
-    let response = tokio::time::timeout(PROGRESS_TIMEOUT, request).await.ok()?.ok()?;
-    serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()
+    let page = tokio::time::timeout(PROGRESS_TIMEOUT, request).await.ok()?.ok()?;
+    serde_json::from_str(&page.body).ok()
 }
 
 /// The progress of the init container that restores the data.

@@ -1,9 +1,11 @@
 //! `quorate-operator check URL`: whether an operator is ready. For `helm test`, in an image that
 //! has no other program.
 
-use std::io::{Read as _, Write as _};
-use std::net::{TcpStream, ToSocketAddrs as _};
+use std::io;
 use std::time::{Duration, Instant};
+
+use client::Page;
+use tokio::net::TcpStream;
 
 /// A newly installed operator fills its caches first.
 const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -11,9 +13,6 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-
-/// Bytes of the response that are read; its first line is enough.
-const ANSWER_BYTES: u64 = 4096;
 
 /// Sends requests until the response is 200.
 ///
@@ -44,29 +43,25 @@ fn split(url: &str) -> Option<(&str, String)> {
 }
 
 fn ask(host: &str, path: &str) -> Result<(), String> {
-    let answer = get(host, path).map_err(|error| error.to_string())?;
-    let first = answer.lines().next().unwrap_or_default();
-    match first.split_whitespace().nth(1) {
-        Some("200") => Ok(()),
-        _ => Err(format!("the response is {first:?}, expected status 200")),
+    match status(host, path).map_err(|error| error.to_string())? {
+        200 => Ok(()),
+        other => Err(format!("the response has status {other}, expected 200")),
     }
 }
 
-fn get(host: &str, path: &str) -> std::io::Result<String> {
-    let unknown = || std::io::Error::other("the name has no address");
-    let address = host.to_socket_addrs()?.next().ok_or_else(unknown)?;
-    let mut stream = TcpStream::connect_timeout(&address, ANSWER_WITHIN)?;
-    stream.set_read_timeout(Some(ANSWER_WITHIN))?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes())?;
-    let mut answer = Vec::new();
-    stream.take(ANSWER_BYTES).read_to_end(&mut answer)?;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+fn status(host: &str, path: &str) -> io::Result<u16> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async {
+        let page = async { Page::get_start(TcpStream::connect(host).await?, host, path, 0).await };
+        let late = |_| io::Error::other(format!("no response within {ANSWER_WITHIN:?}"));
+        Ok(tokio::time::timeout(ANSWER_WITHIN, page).await.map_err(late)??.status)
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
 
     /// Answers one request.
@@ -91,11 +86,7 @@ mod tests {
     fn only_200_is_ready() {
         assert_eq!(ask(&server("HTTP/1.1 200 OK\r\n\r\nok"), "/readyz"), Ok(()));
         let busy = ask(&server("HTTP/1.1 503 Service Unavailable\r\n\r\n"), "/readyz");
-        assert_eq!(
-            busy,
-            Err("the response is \"HTTP/1.1 503 Service Unavailable\", expected status 200"
-                .to_owned())
-        );
+        assert_eq!(busy, Err("the response has status 503, expected 200".to_owned()));
         assert!(ask(&server(""), "/").is_err());
     }
 

@@ -17,10 +17,11 @@
 //! - In a compacted store without keys, etcd's hash depends on the progress of the compaction.
 //! - Other releases than 3.5.16 to 3.7 may hash the same data differently.
 //!
-//! The caller provides the requests and the time as [`Members`]. Leases without keys are not
-//! compared.
+//! The caller provides the requests and the time as [`Members`]; [`requests`] has their
+//! messages. Leases without keys are not compared.
 
 mod auth;
+pub mod requests;
 mod stall;
 #[cfg(test)]
 mod tests;
@@ -32,7 +33,6 @@ use std::time::Duration;
 
 use quorum::MemberId;
 
-pub use self::stall::shortest_ttl;
 use crate::version::Version;
 
 /// Each round hashes every database, so a cluster that is compacted in all of them is unknown.

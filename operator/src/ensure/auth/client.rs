@@ -2,62 +2,48 @@
 
 use api::authpb::{Permission, permission};
 use api::etcdserverpb as pb;
-use api::etcdserverpb::auth_client::AuthClient;
 use crd::Access;
 use futures::future::try_join_all;
-use tonic::Request;
-use tonic::metadata::AsciiMetadataValue;
-use tonic::transport::Channel;
+use http::HeaderValue;
 
 use super::changes::Change;
 use crate::cluster::accounts::{Accounts, Range};
-use crate::member_client::{CALL, Error, Members, answer};
+use crate::member_client::call::Call;
+use crate::member_client::{CALL, Error, Members};
 
 /// Bytes of one response: the names of some ten thousand users.
-const RESPONSE_BYTES_MAX: usize = 256 << 10;
+const RESPONSE_BYTES_MAX: u64 = 256 << 10;
 
 pub(super) struct Client {
-    service: AuthClient<Channel>,
+    members: Members,
+    url: String,
     /// Without it, the user is that of the operator's certificate.
-    token: Option<AsciiMetadataValue>,
-}
-
-/// Calls a method with the client's token.
-macro_rules! call {
-    ($client:expr, $what:literal, $method:ident, $message:expr) => {{
-        let mut service = $client.service.clone();
-        answer($what, CALL, service.$method($client.request($message))).await
-    }};
+    token: Option<HeaderValue>,
 }
 
 impl Client {
-    pub(super) fn new(members: &Members, url: &str) -> Result<Self, Error> {
-        let service = AuthClient::new(members.channel(url)?);
-        Ok(Self {
-            service: service.max_decoding_message_size(RESPONSE_BYTES_MAX),
-            token: members.login().and_then(|login| login.token(url)),
-        })
+    pub(super) fn new(members: Members, url: &str) -> Self {
+        let token = members.login().and_then(|login| login.token(url));
+        Self { members, url: url.to_owned(), token }
     }
 
     /// Returns a client for this user.
     pub(super) async fn log_in(&self, user: &str, password: &str) -> Result<Self, Error> {
-        let request =
-            pb::AuthenticateRequest { name: user.to_owned(), password: password.to_owned() };
-        let response = call!(self, "authenticate", authenticate, request)?;
-        Ok(Self { service: self.service.clone(), token: response.token.parse().ok() })
+        let token = self.call("authenticate").log_in(user, password).await?;
+        Ok(Self { members: self.members.clone(), url: self.url.clone(), token: Some(token) })
     }
 
     /// Whether authentication is enabled, and the revision that each change of a user or role raises.
     pub(super) async fn status(&self) -> Result<(bool, u64), Error> {
-        let status = call!(self, "auth status", auth_status, pb::AuthStatusRequest {})?;
+        let status = self.call("auth status").send(pb::AuthStatusRequest {}).await?;
         Ok((status.enabled, status.auth_revision))
     }
 
     /// Reads the names of all users and roles, and the details of those in `desired`.
     pub(super) async fn accounts(&self, desired: &Accounts) -> Result<Accounts, Error> {
         let (enabled, _) = self.status().await?;
-        let users = call!(self, "user list", user_list, pb::AuthUserListRequest {})?.users;
-        let roles = call!(self, "role list", role_list, pb::AuthRoleListRequest {})?.roles;
+        let users = self.call("user list").send(pb::AuthUserListRequest {}).await?.users;
+        let roles = self.call("role list").send(pb::AuthRoleListRequest {}).await?.roles;
         let mut accounts = Accounts {
             enabled,
             users: users.into_iter().map(|name| (name, [].into())).collect(),
@@ -68,7 +54,7 @@ impl Client {
             if desired.users.contains_key(name) {
                 users.push(async move {
                     let request = pb::AuthUserGetRequest { name: name.clone() };
-                    call!(self, "user get", user_get, request).map(|user| roles.extend(user.roles))
+                    self.call("user get").send(request).await.map(|user| roles.extend(user.roles))
                 });
             }
         }
@@ -78,7 +64,9 @@ impl Client {
             if desired.roles.contains_key(name) {
                 roles.push(async move {
                     let request = pb::AuthRoleGetRequest { role: name.clone() };
-                    call!(self, "role get", role_get, request)
+                    self.call("role get")
+                        .send(request)
+                        .await
                         .map(|role| permissions.extend(role.perm.iter().map(from_wire)))
                 });
             }
@@ -91,11 +79,11 @@ impl Client {
     pub(super) async fn apply(&self, change: Change, password: &str) -> Result<(), Error> {
         match change {
             Change::Enable => {
-                call!(self, "auth enable", auth_enable, pb::AuthEnableRequest {}).map(drop)
+                self.call("auth enable").send(pb::AuthEnableRequest {}).await.map(drop)
             }
             Change::Disable => {
                 let request = pb::AuthDisableRequest {};
-                call!(self, "auth disable", auth_disable, request).map(drop)
+                self.call("auth disable").send(request).await.map(drop)
             }
             Change::AddUser(name) => {
                 let request = pb::AuthUserAddRequest {
@@ -103,31 +91,31 @@ impl Client {
                     password: password.to_owned(),
                     ..Default::default()
                 };
-                call!(self, "user add", user_add, request).map(drop)
+                self.call("user add").send(request).await.map(drop)
             }
             Change::DeleteUser(name) => {
                 let request = pb::AuthUserDeleteRequest { name };
-                call!(self, "user delete", user_delete, request).map(drop)
+                self.call("user delete").send(request).await.map(drop)
             }
             Change::GrantRole { user, role } => {
                 let request = pb::AuthUserGrantRoleRequest { user, role };
-                call!(self, "user grant-role", user_grant_role, request).map(drop)
+                self.call("user grant-role").send(request).await.map(drop)
             }
             Change::RevokeRole { user, role } => {
                 let request = pb::AuthUserRevokeRoleRequest { name: user, role };
-                call!(self, "user revoke-role", user_revoke_role, request).map(drop)
+                self.call("user revoke-role").send(request).await.map(drop)
             }
             Change::AddRole(name) => {
-                call!(self, "role add", role_add, pb::AuthRoleAddRequest { name }).map(drop)
+                self.call("role add").send(pb::AuthRoleAddRequest { name }).await.map(drop)
             }
             Change::DeleteRole(role) => {
                 let request = pb::AuthRoleDeleteRequest { role };
-                call!(self, "role delete", role_delete, request).map(drop)
+                self.call("role delete").send(request).await.map(drop)
             }
             Change::GrantPermission(name, range, access) => {
                 let perm = Some(to_wire(range, access));
                 let request = pb::AuthRoleGrantPermissionRequest { name, perm };
-                call!(self, "grant-permission", role_grant_permission, request).map(drop)
+                self.call("grant-permission").send(request).await.map(drop)
             }
             Change::RevokePermission(role, range) => {
                 let request = pb::AuthRoleRevokePermissionRequest {
@@ -135,7 +123,7 @@ impl Client {
                     key: range.key.into(),
                     range_end: range.end.into(),
                 };
-                call!(self, "revoke-permission", role_revoke_permission, request).map(drop)
+                self.call("revoke-permission").send(request).await.map(drop)
             }
         }
     }
@@ -147,15 +135,12 @@ impl Client {
             password: password.to_owned(),
             ..Default::default()
         };
-        call!(self, "user passwd", user_change_password, request).map(drop)
+        self.call("user passwd").send(request).await.map(drop)
     }
 
-    fn request<T>(&self, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        if let Some(token) = &self.token {
-            request.metadata_mut().insert("token", token.clone());
-        }
-        request
+    fn call(&self, what: &'static str) -> Call<'_> {
+        let call = self.members.call(&self.url, what, CALL);
+        call.with_token(self.token.clone()).with_bytes_max(RESPONSE_BYTES_MAX)
     }
 }
 

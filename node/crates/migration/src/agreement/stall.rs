@@ -39,7 +39,7 @@ fn is_harmless(stall: Duration, ttl: Duration) -> bool {
 }
 
 /// The shortest of the granted TTLs of `LeaseTimeToLive`, which returns 0 for a lease that has ended.
-pub fn shortest_ttl(seconds: impl Iterator<Item = i64>) -> Option<Duration> {
+pub(super) fn shortest_ttl(seconds: impl Iterator<Item = i64>) -> Option<Duration> {
     let shortest = seconds.filter(|seconds| *seconds > 0).min()?;
     Some(Duration::from_secs(shortest.unsigned_abs()))
 }

@@ -7,18 +7,15 @@ use api::etcdserverpb as pb;
 use client::{Error, Page};
 use connect::{Session, Target, has_tls, within};
 use explain::Program;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use migration::MemberId;
-use migration::agreement::{Auth, Count, Hash, Members, Position, Refusal, shortest_ttl};
+use migration::agreement::requests::{self, Calls, Method};
+use migration::agreement::{Auth, Count, Hash, Members, Position, Refusal};
 use prost::Message;
 use serde_json::Value;
 
 /// Members of a list, which is data from the network, and URLs of each that are tried.
 const MEMBERS_MAX: usize = 64;
 const URLS_MAX: usize = 4;
-
-/// Requests for the TTL of a lease that are in flight.
-const TTL_REQUESTS_MAX: usize = 32;
 
 /// Between two requests for the status of a member that lags.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -105,17 +102,6 @@ impl Cluster {
         found.expect("the comparison has only members of the list")
     }
 
-    async fn call<R: Message + Default>(
-        &self,
-        id: MemberId,
-        path: &'static str,
-        request: &impl Message,
-    ) -> Result<R, String> {
-        let endpoint = self.member(id).endpoint.clone()?;
-        let response = self.session.call_with_token(&endpoint, path, request).await;
-        response.map_err(|error| self.session.target.failure(&endpoint, &error).to_string())
-    }
-
     /// A learner of etcd returns its hash only at its peer port.
     async fn hash_of_learner(&self, id: MemberId, revision: i64) -> Result<Hash, Refusal> {
         let target = &self.session.target;
@@ -143,24 +129,25 @@ impl Cluster {
     }
 }
 
+impl Calls for Cluster {
+    async fn call<Response: Message + Default>(
+        &self,
+        member: MemberId,
+        method: Method,
+        request: &impl Message,
+    ) -> Result<Response, String> {
+        call(&self.session, &self.member(member).endpoint.clone()?, method, request).await
+    }
+}
+
 impl Members for Cluster {
     async fn status(&mut self, member: MemberId) -> Result<Position, String> {
-        let endpoint = self.member(member).endpoint.clone()?;
-        let status = status(&self.session, &endpoint).await?;
-        let header = status.header.unwrap_or_default();
-        Ok(Position {
-            member: MemberId(header.member_id),
-            revision: header.revision,
-            committed: status.raft_index,
-            applied: status.raft_applied_index,
-            version: status.version,
-        })
+        requests::status(self, member).await
     }
 
     async fn read_ahead(&mut self, member: MemberId) -> Duration {
-        let path = "/etcdserverpb.Maintenance/Hash";
         let began = Instant::now();
-        let _: Result<pb::HashResponse, _> = self.call(member, path, &pb::HashRequest {}).await;
+        requests::read_ahead(self, member).await;
         began.elapsed()
     }
 
@@ -180,59 +167,24 @@ impl Members for Cluster {
     }
 
     async fn shortest_ttl(&mut self, member: MemberId) -> Result<Option<Duration>, String> {
-        let cluster = &*self;
-        let path = "/etcdserverpb.Lease/LeaseLeases";
-        let list: pb::LeaseLeasesResponse =
-            cluster.call(member, path, &pb::LeaseLeasesRequest {}).await?;
-        let requests = stream::iter(list.leases).map(|lease| async move {
-            let path = "/etcdserverpb.Lease/LeaseTimeToLive";
-            let request = pb::LeaseTimeToLiveRequest { id: lease.id, keys: false };
-            cluster.call(member, path, &request).await
-        });
-        let leases: Vec<pb::LeaseTimeToLiveResponse> =
-            requests.buffer_unordered(TTL_REQUESTS_MAX).try_collect().await?;
-        Ok(shortest_ttl(leases.iter().map(|lease| lease.granted_ttl)))
+        requests::shortest_ttl(self, member).await
     }
 
     async fn hash(&mut self, member: MemberId, revision: i64) -> Result<Hash, Refusal> {
-        let request = pb::HashKvRequest { revision };
-        let path = "/etcdserverpb.Maintenance/HashKV";
-        let response: pb::HashKvResponse = match self.call(member, path, &request).await {
+        match requests::hash(self, member, revision).await {
             Err(text) if text.contains(NOT_FOR_LEARNER) => {
-                return self.hash_of_learner(member, revision).await;
+                self.hash_of_learner(member, revision).await
             }
-            response => response.map_err(Refusal::of)?,
-        };
-        let header = response.header.unwrap_or_default();
-        Ok(Hash {
-            member: MemberId(header.member_id),
-            current_revision: header.revision,
-            compact_revision: response.compact_revision,
-            hash: response.hash,
-        })
+            hash => hash.map_err(Refusal::of),
+        }
     }
 
     async fn count(&mut self, member: MemberId, revision: i64) -> Result<Count, Refusal> {
-        let request = pb::RangeRequest {
-            key: b"\0".to_vec().into(),
-            range_end: b"\0".to_vec().into(),
-            revision,
-            serializable: true,
-            count_only: true,
-            ..pb::RangeRequest::default()
-        };
-        let response = self.call(member, "/etcdserverpb.KV/Range", &request).await;
-        let response: pb::RangeResponse = response.map_err(Refusal::of)?;
-        let member = MemberId(response.header.unwrap_or_default().member_id);
-        Ok(Count { member, keys: response.count })
+        requests::count(self, member, revision).await.map_err(Refusal::of)
     }
 
     async fn auth(&mut self, member: MemberId) -> Result<Auth, String> {
-        let request = pb::AuthStatusRequest::default();
-        let status: pb::AuthStatusResponse =
-            self.call(member, "/etcdserverpb.Auth/AuthStatus", &request).await?;
-        let member = MemberId(status.header.unwrap_or_default().member_id);
-        Ok(Auth { member, is_enabled: status.enabled, revision: status.auth_revision })
+        requests::auth(self, member).await
     }
 
     async fn pause(&mut self) -> bool {
@@ -250,7 +202,8 @@ fn probe(session: &Session, endpoints: Vec<String>) -> impl Future<Output = Vec<
         .map(|endpoint| {
             let session = session.clone();
             tokio::spawn(async move {
-                let status = status(&session, &endpoint).await;
+                let status: Result<pb::StatusResponse, _> =
+                    call(&session, &endpoint, Method::Status, &pb::StatusRequest {}).await;
                 (endpoint, status.map(|status| status.header.unwrap_or_default()))
             })
         })
@@ -264,10 +217,18 @@ fn probe(session: &Session, endpoints: Vec<String>) -> impl Future<Output = Vec<
     }
 }
 
-async fn status(session: &Session, endpoint: &str) -> Result<pb::StatusResponse, String> {
-    let request = pb::StatusRequest::default();
-    let call = session.call_with_token(endpoint, "/etcdserverpb.Maintenance/Status", &request);
-    let response = within(session.target.dial_timeout, call).await;
+async fn call<Response: Message + Default>(
+    session: &Session,
+    endpoint: &str,
+    method: Method,
+    request: &impl Message,
+) -> Result<Response, String> {
+    let call = session.call_with_token(endpoint, method.path(), request);
+    // A status needs neither a quorum nor a disk, so a member that is slow with it is down.
+    let response = match method {
+        Method::Status => within(session.target.dial_timeout, call).await,
+        _ => call.await,
+    };
     response.map_err(|error| session.target.failure(endpoint, &error).to_string())
 }
 

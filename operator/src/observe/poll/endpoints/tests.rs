@@ -77,10 +77,14 @@ async fn serve(ip: &str, tls: Option<TlsAcceptor>, process: Arc<Mutex<Process>>)
     address
 }
 
-fn acceptor(pair: &KeyPair) -> TlsAcceptor {
+fn acceptor(pair: &KeyPair, authority_of_clients: &KeyPair) -> TlsAcceptor {
     let certificate = CertificateDer::from_pem_slice(pair.certificate.as_bytes()).unwrap();
     let key = PrivateKeyDer::from_pem_slice(pair.key.as_bytes()).unwrap();
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let mut roots = rustls::RootCertStore::empty();
+    let root = CertificateDer::from_pem_slice(authority_of_clients.certificate.as_bytes());
+    roots.add(root.unwrap()).unwrap();
+    let verifier = rustls::server::WebPkiClientVerifier::builder(roots.into()).build().unwrap();
+    let config = rustls::ServerConfig::builder().with_client_cert_verifier(verifier);
     Arc::new(config.with_single_cert(vec![certificate], key).unwrap()).into()
 }
 
@@ -110,7 +114,8 @@ async fn the_certificate_of_a_pod_needs_a_host_of_the_source_or_its_ip_address()
     let urls = ["https://etcd-0.peers.n.svc:2379", "https://etcd.n.svc:2379"];
     let etcd = Etcd { urls: urls.map(str::to_owned).into(), ..Etcd::default() };
     let with_name = async |name| {
-        let address = serve("127.0.0.1", Some(acceptor(&issue(name))), Arc::default()).await;
+        let address =
+            serve("127.0.0.1", Some(acceptor(&issue(name), &authority)), Arc::default()).await;
         identity(&members, &etcd, "etcd-0", address).await
     };
     for name in ["etcd-0.peers.n.svc", "*.peers.n.svc", "etcd.n.svc", "127.0.0.1", "q.n.svc"] {
@@ -121,6 +126,12 @@ async fn the_certificate_of_a_pod_needs_a_host_of_the_source_or_its_ip_address()
         matches!(&other, Err(Unidentified::Refused(why)) if why.contains("other.n.svc")),
         "{other:?}"
     );
+    // With TLS 1.3 the alert arrives after the handshake, and so passes through HTTP/2.
+    let foreign = certificates::new_authority("foreign", period).unwrap();
+    let address =
+        serve("127.0.0.1", Some(acceptor(&issue("q.n.svc"), &foreign)), Arc::default()).await;
+    let rejected = identity(&members, &etcd, "etcd-0", address).await;
+    assert!(matches!(rejected, Err(Unidentified::Refused(_))), "{rejected:?}");
 }
 
 #[tokio::test]
