@@ -26,6 +26,7 @@ mod changed;
 mod check;
 mod detrand;
 mod edges;
+mod fuzz;
 mod git;
 mod gofail;
 mod images;
@@ -89,6 +90,7 @@ fn run(arguments: &[String]) -> Result<()> {
         "qualify" => qualify::command(rest),
         "more" => more::command(rest),
         "bench-operator" => bench_operator::command(rest),
+        "fuzz" => fuzz::command(rest),
         "tidy" => tidy::command(),
         "docs" => site::command(),
         "crds" => check::crds(),
@@ -98,7 +100,7 @@ fn run(arguments: &[String]) -> Result<()> {
             Ok(())
         }
         other => Err(format!(
-            "unknown command {other:?}, expected one of tools, images, release, pgo, sign, check, ci, changed, more, qualify, bench-operator, tidy, docs, crds, bless, help"
+            "unknown command {other:?}, expected one of tools, images, release, pgo, sign, check, ci, changed, more, qualify, bench-operator, fuzz, tidy, docs, crds, bless, help"
         )),
     }
 }
@@ -128,6 +130,8 @@ cargo xtask COMMAND
   qualify [SUITE..] run what has not passed on this code, and record it in tests/qualified.md (= make qualify)
   bench-operator  measure the operator with release programs; fails if a target is missed (= make bench-operator);
                   --json, --quick, --only PART, --rounds N, --clusters N, --rest SECONDS
+  fuzz [TARGET] [SECONDS] run the fuzz targets of http2 and x509 with coverage feedback, each for 60 seconds;
+                  TARGET is a part of their names, such as x509 or hpack; a file in place of SECONDS repeats that input
   tidy            check dependencies between crates, circles of modules, licences, doc comments, links, lengths
                   of pages, the index of the manual and file sizes; run gofmt, go vet, shellcheck and ruff on
                   the files that xtask/linters-exempt.txt does not list

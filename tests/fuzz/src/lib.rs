@@ -4,9 +4,11 @@
 //! with [`mutate`], repairs the checksums in some runs so that the change gets past them, and parses
 //! it. One seed determines one input, so a failure prints the seed that repeats it.
 //!
-//! There is no feedback from coverage: that needs a nightly compiler and a second build of all
-//! crates, and its runs cannot be repeated from a seed.
-#![forbid(unsafe_code)]
+//! These runs have no feedback from coverage, so that they are fast and can be repeated. A target that
+//! uses [`run_on_bytes`] also runs under libFuzzer, which has it: see `cargo xtask fuzz`.
+
+#[cfg(feature = "coverage")]
+mod coverage;
 
 use std::sync::mpsc::{self, TryRecvError};
 use std::time::{Duration, Instant};
@@ -31,7 +33,9 @@ pub fn run(name: &'static str, inputs: u64, mut target: impl FnMut(&mut SeededRn
         Duration::from_secs(seconds)
     });
     let started = Instant::now();
-    let watchdog = watchdog(name);
+    let watchdog = watchdog(move |seed| {
+        format!("fuzz {name} hangs: QUORATE_SEED_FIRST={seed} QUORATE_SEEDS=1")
+    });
     let mut total = 0;
     let mut accepted = 0;
     for seed in testplatform::seeds(0..time.map_or(inputs, |_| u64::MAX)) {
@@ -49,8 +53,27 @@ pub fn run(name: &'static str, inputs: u64, mut target: impl FnMut(&mut SeededRn
     );
 }
 
+/// As [`run`], for a target in two parts: `generate` makes an input, and `check` must hold for any bytes.
+///
+/// Under `cargo xtask fuzz`, the generated inputs are only the start, and libFuzzer changes them.
+pub fn run_on_bytes(
+    name: &'static str,
+    inputs: u64,
+    mut generate: impl FnMut(&mut SeededRng) -> Vec<u8>,
+    mut check: impl FnMut(&mut SeededRng, &[u8]) -> bool + 'static,
+) {
+    #[cfg(feature = "coverage")]
+    if let Some(session) = coverage::Session::from_environment() {
+        session.run(name, generate, check);
+    }
+    run(name, inputs, |rng| {
+        let bytes = generate(rng);
+        check(rng, &bytes)
+    });
+}
+
 /// Starts a thread that receives each seed, and aborts the program if the next one is late.
-fn watchdog(name: &'static str) -> mpsc::Sender<u64> {
+fn watchdog(message: impl Fn(u64) -> String + Send + 'static) -> mpsc::Sender<u64> {
     let (sender, seeds) = mpsc::channel();
     std::thread::spawn(move || {
         let mut seed = 0;
@@ -70,8 +93,7 @@ fn watchdog(name: &'static str) -> mpsc::Sender<u64> {
             }
             if since.elapsed() > INPUT_TIME_MAX {
                 // The test harness would capture the text of `eprintln!`, and lose it.
-                let text =
-                    format!("fuzz {name} hangs: QUORATE_SEED_FIRST={seed} QUORATE_SEEDS=1\n");
+                let text = message(seed) + "\n";
                 let _ = std::io::Write::write_all(&mut std::io::stderr(), text.as_bytes());
                 std::process::abort();
             }

@@ -16,15 +16,14 @@ use model::{Application, Observer, Table};
 
 #[test]
 fn frames_get_an_output_that_follows_the_protocol() {
-    ::fuzz::run("HTTP/2 frames", 1000, |rng| {
+    ::fuzz::run_on_bytes("HTTP/2 frames", 1000, frames, |rng, bytes| {
         let config = config(rng);
         let mut server = Connection::new(config, Duration::ZERO);
         let mut now = Duration::ZERO;
         let mut application = Application::default();
         let mut observer = Observer::default();
         assert_eq!(server.receive(&mut &PREFACE[..], now), None);
-        let bytes = frames(rng);
-        let mut rest = &bytes[..];
+        let mut rest = bytes;
         while !rest.is_empty() {
             let before = rest;
             match take_frame(&mut rest) {
@@ -62,9 +61,9 @@ fn frames_get_an_output_that_follows_the_protocol() {
 
 #[test]
 fn frames_have_the_same_result_in_any_pieces() {
-    ::fuzz::run("HTTP/2 frames in pieces", 1000, |rng| {
+    ::fuzz::run_on_bytes("HTTP/2 frames in pieces", 1000, frames, |rng, bytes| {
         let config = config(rng);
-        let bytes = [PREFACE, &frames(rng)[..]].concat();
+        let bytes = [PREFACE, bytes].concat();
         let whole = result(config, std::iter::once(&bytes[..]));
         let mut rest = &bytes[..];
         let pieces = std::iter::from_fn(|| (!rest.is_empty()).then(|| piece(rng, &mut rest)));
@@ -75,16 +74,15 @@ fn frames_have_the_same_result_in_any_pieces() {
 
 #[test]
 fn hpack_is_decoded_as_by_a_naive_decoder() {
-    ::fuzz::run("HPACK", 300, |rng| {
+    ::fuzz::run_on_bytes("HPACK", 300, blocks, |rng, mut bytes| {
         let mut decoder = Decoder::new();
         let mut table = Table::default();
-        for _ in 0..=rng.below(30) {
-            let mut block = block(rng, table.len(), true);
-            if rng.one_in(12) {
-                mutate(rng, &mut block);
-            }
-            let summary = decoder.decode(&block, usize::MAX);
-            let expected = table.decode(&block);
+        while let Some((length, rest)) = bytes.split_first_chunk() {
+            let length = usize::from(u16::from_be_bytes(*length));
+            let block;
+            (block, bytes) = rest.split_at(length.min(rest.len()));
+            let summary = decoder.decode(block, usize::MAX);
+            let expected = table.decode(block);
             assert_eq!(summary.is_some(), expected.is_some(), "{block:x?}");
             let (Some(summary), Some(expected)) = (summary, expected) else {
                 return false;
@@ -236,6 +234,25 @@ fn padded(rng: &mut SeededRng, kind: u8, flags: u8, id: u32, payload: &[u8]) -> 
     } else {
         frame(kind, flags, id, payload)
     }
+}
+
+/// The header blocks of one connection, each after two bytes with its length.
+fn blocks(rng: &mut SeededRng) -> Vec<u8> {
+    let mut table = Table::default();
+    let mut bytes = Vec::new();
+    for _ in 0..=rng.below(30) {
+        let mut block = block(rng, table.len(), true);
+        if rng.one_in(12) {
+            mutate(rng, &mut block);
+        }
+        block.truncate(u16::MAX.into());
+        bytes.extend((block.len() as u16).to_be_bytes());
+        bytes.extend(&block);
+        if table.decode(&block).is_none() {
+            break;
+        }
+    }
+    bytes
 }
 
 /// A header block for a dynamic table with `entries`. Unless it `is_odd`, its fields are regular.

@@ -64,14 +64,24 @@ fn changed(rng: &mut SeededRng, der: &[u8]) -> Vec<u8> {
     der
 }
 
+fn one_changed(originals: &[Vec<u8>]) -> impl Fn(&mut SeededRng) -> Vec<u8> {
+    move |rng| {
+        let der = pick(rng, originals);
+        changed(rng, der)
+    }
+}
+
 #[test]
 fn a_changed_file_has_a_block_or_a_problem() {
     let encrypted: &[u8] = include_bytes!("../../jwt/testdata/p256-encrypted.pem");
     let files = [CHAIN, PRIVATE_KEYS[1], encrypted];
-    ::fuzz::run("PEM", 5000, |rng| {
+    let generate = |rng: &mut SeededRng| {
         let mut file = pick(rng, &files).to_vec();
         mutate(rng, &mut file);
-        let pem = Pem::parse(&file);
+        file
+    };
+    ::fuzz::run_on_bytes("PEM", 5000, generate, |_, file| {
+        let pem = Pem::parse(file);
         assert!(pem.problem.is_some() || !pem.blocks.is_empty());
         assert!(!pem.description().is_empty());
         pem.problem.is_none()
@@ -88,11 +98,23 @@ fn a_changed_chain_is_accepted_only_with_the_content_that_was_signed() {
         let verdict = trusted.verify(&chain[0], &chain[1..], Purpose::Client, NOW);
         assert_eq!(verdict, Ok(()));
     }
-    ::fuzz::run("certificates", 3000, |rng| {
-        let original = pick(rng, &chains);
-        // The leaf or the intermediate authority.
-        let at = below(rng, original.len().min(2));
-        let Ok(certificate) = Certificate::parse(&changed(rng, &original[at].der)) else {
+    // The first byte of an input selects the chain, and its leaf or its intermediate authority.
+    let places: Vec<(Vec<Certificate>, usize)> = chains
+        .iter()
+        .flat_map(|chain| (0..chain.len().min(2)).map(|at| (chain.clone(), at)))
+        .collect();
+    let originals: Vec<Vec<u8>> = places.iter().map(|(chain, at)| chain[*at].der.clone()).collect();
+    let generate = |rng: &mut SeededRng| {
+        let place = below(rng, originals.len());
+        [vec![place as u8], changed(rng, &originals[place])].concat()
+    };
+    ::fuzz::run_on_bytes("certificates", 3000, generate, move |rng, bytes| {
+        let Some((place, der)) = bytes.split_first() else {
+            return false;
+        };
+        let (original, at) = &places[usize::from(*place) % places.len()];
+        let at = *at;
+        let Ok(certificate) = Certificate::parse(der) else {
             return false;
         };
         for host in ["a.a.test", "10.0.0.1", "[::1]", ".", ""] {
@@ -102,7 +124,10 @@ fn a_changed_chain_is_accepted_only_with_the_content_that_was_signed() {
         chain[at] = certificate;
         let purpose = *pick(rng, &[Purpose::Client, Purpose::Server]);
         match trusted.verify(&chain[0], &chain[1..], purpose, NOW) {
-            Ok(()) => assert_eq!(chain[at].signed, original[at].signed),
+            // libFuzzer also moves a certificate to another place.
+            Ok(()) => {
+                assert!(chains.iter().flatten().any(|known| known.signed == chain[at].signed))
+            }
             Err(rejected) => assert!(rejected.to_string().starts_with("x509: ")),
         }
         // With the signature repaired, the change reaches the constraints and the policies.
@@ -116,9 +141,8 @@ fn a_changed_chain_is_accepted_only_with_the_content_that_was_signed() {
 #[test]
 fn a_changed_private_key_is_rejected_or_signs_for_its_public_key() {
     let keys = PRIVATE_KEYS.map(|file| blocks(file).remove(0));
-    ::fuzz::run("private keys", 300, |rng| {
-        let der = pick(rng, &keys);
-        let Ok(key) = PrivateKey::parse(&changed(rng, der)) else {
+    ::fuzz::run_on_bytes("private keys", 300, one_changed(&keys), |_, der| {
+        let Ok(key) = PrivateKey::parse(der) else {
             return false;
         };
         for algorithm in ALGORITHMS.into_iter().filter(|algorithm| key.supports(*algorithm)) {
@@ -135,11 +159,9 @@ fn a_changed_public_key_verifies_no_foreign_signature() {
     let keys = PUBLIC_KEYS.map(|file| blocks(file).remove(0));
     let ecdsa = certificates(CHAIN).remove(0).signature;
     let signatures = [ecdsa, vec![1; 64], vec![1; 256]];
-    ::fuzz::run("public keys", 2000, |rng| {
-        let der = pick(rng, &keys);
-        let der = changed(rng, der);
-        let key = PublicKey::parse(&der).ok();
-        let Some(key) = key.or_else(|| PublicKey::parse_pkcs1(&der)) else {
+    ::fuzz::run_on_bytes("public keys", 2000, one_changed(&keys), move |rng, der| {
+        let key = PublicKey::parse(der).ok();
+        let Some(key) = key.or_else(|| PublicKey::parse_pkcs1(der)) else {
             return false;
         };
         let signature = pick(rng, &signatures);
@@ -155,8 +177,7 @@ fn a_changed_revocation_list_causes_no_panic() {
     let list = blocks(REVOKED).remove(0);
     let leaf = certificates(CHAIN).remove(0);
     assert!(Revoked::parse(&list).unwrap().check(&leaf).is_err());
-    ::fuzz::run("revocation lists", 10_000, |rng| {
-        let revoked = Revoked::parse(&changed(rng, &list));
-        revoked.is_ok_and(|revoked| revoked.check(&leaf).is_err())
+    ::fuzz::run_on_bytes("revocation lists", 10_000, one_changed(&[list]), move |_, der| {
+        Revoked::parse(der).is_ok_and(|revoked| revoked.check(&leaf).is_err())
     });
 }
