@@ -1,13 +1,14 @@
 //! The events of libyaml's parser, of which etcd's YAML library is a port.
 //!
 //! `serde_yaml` uses the same parser, but applies the types of YAML 1.2, hides whether a scalar was
-//! quoted, and confuses anchors after one is defined twice.
+//! quoted, and confuses anchors after one is defined twice. `granit-parser`, which is safe Rust, has
+//! the syntax of YAML 1.2.
 
 use std::ffi::CStr;
 use std::mem::MaybeUninit;
 
 use anyhow::{Error, anyhow};
-use unsafe_libyaml as unsafe_yaml;
+use libyaml_rs as unsafe_yaml;
 
 /// Levels of lists and mappings; settings have four. A deeper file is rejected, because the parser's
 /// time grows with the square of the depth.
