@@ -596,43 +596,11 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// Parses a Go duration: a sum of numbers with the units `ns us µs ms s m h`, or `0`. A negative
-/// duration becomes zero, which has the same effect for all of etcd's flags.
+/// Parses a duration like Go. A negative one becomes zero, which has the same effect for all of
+/// etcd's flags.
 pub(crate) fn parse_duration(text: &str) -> Option<std::time::Duration> {
-    let is_negative = text.starts_with('-');
-    let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
-    if rest == "0" {
-        return Some(std::time::Duration::ZERO);
-    }
-    let mut nanos = 0_u64;
-    loop {
-        let is_number = |c: char| c.is_ascii_digit() || c == '.';
-        let (number, after) = rest.split_at(rest.find(|c| !is_number(c))?);
-        let (unit, after) = after.split_at(after.find(is_number).unwrap_or(after.len()));
-        let unit: u64 = match unit {
-            "ns" => 1,
-            "us" | "µs" | "μs" => 1_000,
-            "ms" => 1_000_000,
-            "s" => 1_000_000_000,
-            "m" => 60_000_000_000,
-            "h" => 3_600_000_000_000,
-            _ => return None,
-        };
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        if whole.is_empty() && fraction.is_empty() {
-            return None;
-        }
-        let whole: u64 = format!("0{whole}").parse().ok()?;
-        let fraction: f64 = format!("0.{fraction}").parse().ok()?;
-        nanos = nanos.checked_add(whole.checked_mul(unit)?)?;
-        nanos = nanos.checked_add((fraction * unit as f64) as u64)?;
-        rest = after;
-        if rest.is_empty() {
-            break;
-        }
-    }
-    let fits = nanos <= i64::MAX as u64 + u64::from(is_negative);
-    fits.then(|| std::time::Duration::from_nanos(if is_negative { 0 } else { nanos }))
+    let nanoseconds = duration::parse_signed(text)?;
+    Some(std::time::Duration::from_nanos(nanoseconds.try_into().unwrap_or(0)))
 }
 
 #[cfg(test)]
@@ -750,21 +718,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_have_the_syntax_of_go() {
-        let ms = |t: &str| parse_duration(t).map(|d| d.as_millis());
-        assert_eq!(ms("1m30s"), Some(90_000));
-        assert_eq!(ms("1.5h"), Some(5_400_000));
-        assert_eq!(ms("100ms"), Some(100));
-        assert_eq!(ms("0"), Some(0));
-        assert_eq!(ms("5"), None);
-        assert_eq!(ms(".5s"), Some(500));
-        assert_eq!(ms("+0"), Some(0));
-        assert_eq!(ms("-1s"), Some(0));
-        assert_eq!(ms("--1s"), None);
-        assert_eq!(ms("-"), None);
-        assert_eq!(ms("1x"), None);
-        assert_eq!(ms("9223372036854775807ns"), Some(9_223_372_036_854));
-        assert_eq!(ms("9223372036854775808ns"), None);
-        assert_eq!(ms("-9223372036854775808ns"), Some(0));
+    fn a_negative_duration_is_zero() {
+        assert_eq!(parse_duration("-1s"), Some(std::time::Duration::ZERO));
     }
 }

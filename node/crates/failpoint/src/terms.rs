@@ -74,7 +74,7 @@ impl Value {
             Value::Number(milliseconds) => {
                 Some(Duration::from_millis((*milliseconds).max(0).unsigned_abs()))
             }
-            Value::Text(text) => go_duration(text),
+            Value::Text(text) => duration::parse(text),
             Value::Nothing | Value::Boolean(_) => None,
         }
     }
@@ -191,44 +191,9 @@ fn parse_value(text: &str) -> Option<(Value, &str)> {
     Some((value, rest))
 }
 
-/// Parses a duration in Go's format, for example `1m30s` or `1.5s`.
-fn go_duration(text: &str) -> Option<Duration> {
-    const UNITS: [(&str, f64); 7] = [
-        ("ns", 1e-9),
-        ("us", 1e-6),
-        ("µs", 1e-6),
-        ("ms", 1e-3),
-        ("s", 1.0),
-        ("m", 60.0),
-        ("h", 3600.0),
-    ];
-    let mut rest = text;
-    let mut seconds = 0.0;
-    while !rest.is_empty() {
-        let end = rest.find(|next: char| !next.is_ascii_digit() && next != '.')?;
-        let number: f64 = rest[..end].parse().ok()?;
-        rest = &rest[end..];
-        let (unit, factor) = UNITS.into_iter().find(|(unit, _)| rest.starts_with(unit))?;
-        seconds += number * factor;
-        rest = &rest[unit.len()..];
-    }
-    (!text.is_empty()).then(|| Duration::try_from_secs_f64(seconds).ok())?
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn durations_have_the_format_of_go() {
-        let parsed = |text| go_duration(text).map(|duration| duration.as_millis());
-        assert_eq!(parsed("1s"), Some(1000));
-        assert_eq!(parsed("200ms"), Some(200));
-        assert_eq!(parsed("1m1.5s"), Some(61_500));
-        for invalid in ["", "1", "s", "1x", "1s2", "1.2.3s"] {
-            assert_eq!(parsed(invalid), None, "{invalid}");
-        }
-    }
 
     #[test]
     fn terms_with_which_gofail_panics_are_rejected() {

@@ -1,11 +1,8 @@
 //! The options of `--auth-token=jwt,…`.
 //!
-//! Unlike in etcd, a `ttl` like `1.5h30m` is an error, because `jiff` cannot parse it. So are
-//! options with which no login would give a usable token.
+//! Unlike in etcd, options with which no login would give a usable token are an error.
 
 use std::collections::BTreeMap;
-
-use jiff::fmt::friendly::SpanParser;
 
 use crate::key_files::{self, KeyFile};
 use crate::keys::Method;
@@ -34,10 +31,8 @@ pub(crate) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Jwt, Error
 
     let ttl_seconds = match get("ttl") {
         None => TTL_SECONDS_DEFAULT,
-        Some(ttl) => SpanParser::new()
-            .parse_duration(ttl)
-            .map(|ttl| ttl.as_secs())
-            .ok()
+        Some(ttl) => duration::parse_signed(ttl)
+            .map(|nanoseconds| nanoseconds / 1_000_000_000)
             // With less, every token would have expired when the client receives it.
             .filter(|seconds| *seconds >= 1)
             .ok_or_else(|| {

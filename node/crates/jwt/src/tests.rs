@@ -49,6 +49,14 @@ fn tokens_of_etcd_are_valid_until_their_expiry() {
 }
 
 #[test]
+fn the_ttl_has_the_syntax_of_go() {
+    for (ttl, seconds) in [("1.5h30m", 7200), ("1s1m", 61)] {
+        let jwt = jwt(&format!("sign-method=HS256,priv-key=secret.txt,ttl={ttl}"));
+        assert_eq!(jwt.ttl_seconds, seconds, "{ttl}");
+    }
+}
+
+#[test]
 fn issued_tokens_equal_those_of_etcd() {
     for line in TOKENS.lines() {
         let [method, key, expiry, token] = fields(line);
@@ -135,7 +143,7 @@ fn invalid_options_are_reported_with_etcds_texts() {
         ("sign-method=RS256,priv-key=absent.pem", options),
         ("sign-method=RS256,priv-key=rsa.pem,ttl=5", options),
         ("sign-method=RS256,priv-key=rsa.pem,ttl=0s", options),
-        ("sign-method=RS256,priv-key=rsa.pem,ttl=1.5h30m", options),
+        ("sign-method=RS256,priv-key=rsa.pem,ttl=1hour", options),
         ("sign-method=RS256", missing),
         ("sign-method=HS256,pub-key=secret.txt", missing),
         ("sign-method=ES256,priv-key=p256.pem,pub-key=p256-other-pub.pem", mismatch),

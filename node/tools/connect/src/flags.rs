@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use jiff::SignedDuration;
 
 const HEADING: &str = "Connection (as in etcdctl; --some-flag is also ETCDCTL_SOME_FLAG)";
 
@@ -136,16 +135,7 @@ pub(crate) fn boolean(text: &str) -> Result<bool, &'static str> {
 
 /// Parses a duration with units, as Go writes it.
 pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
-    /// Go's durations are nanoseconds in 63 bits. A longer one could overflow a deadline.
-    const MAX: Duration = Duration::from_nanos(i64::MAX as u64);
-    if text == "0" {
-        return Ok(Duration::ZERO);
-    }
-    let signed = text.parse::<SignedDuration>().ok();
-    let parsed = signed.and_then(|signed| Duration::try_from(signed).ok());
-    parsed
-        .filter(|parsed| *parsed <= MAX)
-        .ok_or("expected a duration with a unit, such as 500ms, 5s or 1m30s")
+    duration::parse(text).ok_or("expected a duration with a unit, such as 500ms, 5s or 1m30s")
 }
 
 #[cfg(test)]

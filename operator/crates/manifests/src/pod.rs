@@ -449,7 +449,11 @@ fn client_urls(member: &QuorateMember, host: &Host, tls: bool) -> String {
 fn auth_token(jwt: &crd::Jwt) -> String {
     let key = &jwt.secret_key;
     let method = jwt.sign_method.as_deref().unwrap_or("RS256");
-    let ttl = jwt.ttl.iter().map(|ttl| format!(",ttl={}", ttl.0));
+    // The CRD admits longer durations than Go's, which a member rejects as etcd does.
+    let is_too_long =
+        |ttl: &DurationText| ttl.as_ms().is_ok_and(|ms| ms > i64::MAX as u64 / 1_000_000);
+    let ttl = jwt.ttl.iter().map(|ttl| if is_too_long(ttl) { "2562047h" } else { &ttl.0 });
+    let ttl = ttl.map(|ttl| format!(",ttl={ttl}"));
     let ttl: String = ttl.collect();
     format!("--auth-token=jwt,priv-key={JWT_PATH}/{key},sign-method={method}{ttl}")
 }
@@ -654,5 +658,19 @@ fn remaining_members(cluster: &QuorateCluster) -> LabelSelector {
                 values: Some(vec![member]),
             }]
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_ttl_of_more_than_292_years_becomes_the_longest_that_a_member_accepts() {
+        for (ttl, expected) in
+            [("1s1m", "1s1m"), ("2562047h1m", "2562047h1m"), ("999999999h", "2562047h")]
+        {
+            let jwt = serde_yaml::from_str(&format!("{{secretName: a, secretKey: b, ttl: {ttl}}}"))
+                .unwrap();
+            assert!(super::auth_token(&jwt).ends_with(&format!(",ttl={expected}")), "{ttl}");
+        }
     }
 }

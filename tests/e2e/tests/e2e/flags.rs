@@ -64,6 +64,23 @@ fn every_flag_in_the_help_of_etcd_3_5_to_3_7_is_known() {
     }
 }
 
+#[test]
+fn a_duration_is_accepted_exactly_if_etcd_accepts_it() {
+    let Some(etcd) = tool("etcd") else {
+        return report_skipped_test("durations", MISSING);
+    };
+    let texts = "0,+0,00,5,,1.5h30m,.5s,5.s,.s,1.2.3s,1h1h,1s1m,1µs,1μs,1d,1H,1 s,-1s,--1s,1s-1s,\
+        9223372036854775807ns,9223372036854775808ns,-9223372036854775808ns,2562047h47m17s";
+    for text in texts.split(',') {
+        let accepts = |program: &Path| {
+            let flag = format!("--backend-batch-interval={text}");
+            let output = Command::new(program).args([&flag, "--version"]).output();
+            output.expect("the program starts").status.success()
+        };
+        assert_eq!(accepts(&quorate()), accepts(&etcd), "{text:?}");
+    }
+}
+
 /// The conflict also shows that both programs have the same successor for each former name.
 #[test]
 fn a_former_name_conflicts_with_its_successor_as_in_etcd_3_6() {
