@@ -1,291 +1,29 @@
 //! Command-line flags with the syntax of Go's `flag` package, as in etcd: `-x` and `--x`, `-x=v`
 //! and `-x v`, booleans only as `-x` or `-x=v`; the first argument that is not a flag ends them.
 //!
-//! The table contains every flag of etcd 3.7. One that has no effect causes a warning at the start.
+//! The crate `member-flags` has their table. A flag that has no effect causes a warning at the start.
 
 mod former;
 
 use std::collections::BTreeMap;
 
-/// The kind of a flag's value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
-    Bool,
-    Text,
-    /// Comma-separated URLs; an empty value changes nothing.
-    Urls,
-    /// Go's `int64`.
-    Int,
-    /// Go's `uint64`.
-    Unsigned,
-    /// A Go duration such as `1m30s`.
-    Duration,
-    /// Has no effect with any value: accepted with a warning.
-    Ignored,
-    /// Switched on a feature that etcd has removed: accepted with a warning. As in etcd 3.7, the
-    /// command line cannot request the feature.
-    Removed(&'static str),
-    /// The name in etcd 3.5 or 3.6 of the flag without the prefix `experimental-`.
-    Renamed,
-    /// The flag in etcd 3.5 or 3.6 for this feature gate.
-    Gate(&'static str),
-}
-
-pub(crate) struct Flag {
-    /// Without dashes.
-    pub name: &'static str,
-    pub kind: Kind,
-    pub default: &'static str,
-    pub help: &'static str,
-    /// The heading in the help and in the reference.
-    pub section: &'static str,
-}
-
-impl Flag {
-    /// The kind of the value, also for a flag of an earlier version.
-    pub(crate) fn value_kind(&self) -> Kind {
-        match (self.kind, self.default) {
-            (Gate(_), _) | (Removed(_), "false") => Bool,
-            (Renamed, _) => self.successor().value_kind(),
-            (kind, _) => kind,
-        }
-    }
-}
-
-macro_rules! flags {
-    ($([$section:literal] $($name:literal $kind:expr, $default:literal, $help:literal;)*)*) => {
-        &[$($(
-            Flag { name: $name, kind: $kind, default: $default, help: $help, section: $section },
-        )*)*]
-    };
-}
-
-use Kind::{Bool, Duration, Gate, Ignored, Int, Removed, Renamed, Text, Unsigned, Urls};
-
-/// Every flag of etcd 3.7, in the sections of its help, and those that only 3.5 and 3.6 have.
-/// A flag that only Quorate has must also be in [`migration::QUORATE_FLAGS`].
-pub(crate) const FLAGS: &[Flag] = flags! {
-    ["General"]
-    "config-file" Text, "", "Path to the server configuration file; other flags and variables are then ignored, except those that only Quorate has.";
-    "version" Bool, "false", "Print the version and exit.";
-
-    ["Member"]
-    "name" Text, "default", "Human-readable name for this member.";
-    "data-dir" Text, "", "Path to the data directory (default ${name}.etcd).";
-    "wal-dir" Text, "", "Path to the dedicated wal directory.";
-    "snapshot-count" Unsigned, "10000", "Number of committed transactions to trigger a snapshot to disk.";
-    "heartbeat-interval" Unsigned, "100", "Time (in milliseconds) of a heartbeat interval.";
-    "election-timeout" Unsigned, "1000", "Time (in milliseconds) for an election to timeout.";
-    "initial-election-tick-advance" Bool, "true", "Whether to fast-forward initial election ticks on boot for faster election.";
-    "listen-peer-urls" Urls, "http://localhost:2380", "List of URLs to listen on for peer traffic.";
-    "listen-client-urls" Urls, "http://localhost:2379", "List of URLs to listen on for client traffic.";
-    "listen-client-http-urls" Urls, "", "List of URLs to listen on for http-only client traffic; the URLs of --listen-client-urls then serve only gRPC.";
-    "max-snapshots" Unsigned, "5", "Maximum number of snapshot files to retain (0 is unlimited).";
-    "max-wals" Unsigned, "5", "Maximum number of wal files to retain (0 is unlimited).";
-    "quota-backend-bytes" Int, "0", "Raise alarms when backend size exceeds the given quota (0 defaults to 2 GiB, <0 turns it off).";
-    "backend-bbolt-freelist-type" Ignored, "map", "Freelist type of bbolt; no effect in Quorate.";
-    "backend-batch-interval" Duration, "0", "Maximum time before the backend transaction is committed (0 defaults to 100ms).";
-    "backend-batch-limit" Int, "0", "Maximum operations before the backend transaction is committed (0 defaults to 10000).";
-    "max-txn-ops" Unsigned, "128", "Maximum number of operations permitted in a transaction.";
-    "max-request-bytes" Unsigned, "1572864", "Maximum client request size in bytes the server will accept.";
-    "max-concurrent-streams" Unsigned, "4294967295", "Maximum concurrent streams that each client can open at a time (0 is the default).";
-    "enable-grpc-gateway" Bool, "true", "Serve the API as JSON over HTTP and websockets, under /v3/ on the client port.";
-    "grpc-keepalive-min-time" Duration, "5s", "Minimum interval between the pings of a client that receives nothing; 0 means 5m. Not applied on a TLS port that also serves HTTP, as in etcd.";
-    "grpc-keepalive-interval" Duration, "2h", "Frequency of server-to-client ping to check if a connection is alive (0 to disable).";
-    "grpc-keepalive-timeout" Duration, "20s", "Additional duration of wait before closing a non-responsive connection (0 to disable).";
-    "socket-reuse-port" Bool, "false", "Set socket option SO_REUSEPORT on listeners.";
-    "socket-reuse-address" Bool, "false", "No effect: as in etcd, listeners always have the socket option SO_REUSEADDR.";
-    "raft-read-timeout" Duration, "5s", "Read timeout set on each rafthttp connection.";
-    "raft-write-timeout" Duration, "5s", "Write timeout set on each rafthttp connection.";
-    "memory-mlock" Bool, "false", "Lock the database in memory, so that reads never wait for the disk.";
-    "feature-gates" Text, "", "A set of key=value pairs that describe server level feature gates.";
-    "auto-defrag" Bool, "true", "Defragment the database while serving when much of it is free or it nears its quota. The quota then limits the part in use, not the file.";
-    "auto-repair" Bool, "true", "Replace a damaged database by that of a peer, if the log is intact and the other members are a healthy majority.";
-    "repair-diverged" Bool, "false", "No effect: a member whose hash differs from that of a majority keeps its database.";
-    "scrub-interval" Duration, "24h", "Time between two slow passes that search the database for damage and compare the hashes of the members (0 turns them off).";
-    "auto-withdraw" Bool, "true", "Send clients to the other members while this one is cut off or falls behind, and those may do better.";
-    "index-cache-min-bytes" Int, "67108864", "From this size of the database on, keep a cache of the key index in the data directory, with which a start does not read all values (<0 turns it off).";
-
-    ["Clustering"]
-    "initial-advertise-peer-urls" Urls, "http://localhost:2380", "List of this member's peer URLs to advertise to the rest of the cluster.";
-    "initial-cluster" Text, "", "Initial cluster configuration for bootstrapping (default name=peer URLs).";
-    "initial-cluster-state" Text, "new", "Initial cluster state ('new' when bootstrapping a new cluster or 'existing' when adding new members to an existing cluster).";
-    "initial-cluster-token" Text, "etcd-cluster", "Initial cluster token for the etcd cluster during bootstrap.";
-    "advertise-client-urls" Urls, "http://localhost:2379", "List of this member's client URLs to advertise to the public.";
-    "strict-reconfig-check" Bool, "true", "Reject reconfiguration requests that would cause quorum loss.";
-    "pre-vote" Bool, "true", "Enable the raft Pre-Vote algorithm.";
-    "auto-compaction-retention" Text, "0", "Auto compaction retention length. 0 means disable auto compaction.";
-    "auto-compaction-mode" Text, "periodic", "Interpret 'auto-compaction-retention' one of: periodic|revision.";
-    "v2-deprecation" Text, "write-only", "With write-only-drop-data, drop keys of the v2 API, which otherwise stop a learner and a start on etcd's directory. Other values have no effect.";
-    "discovery-srv" Text, "", "DNS domain whose SRV records list the members of the new cluster, in place of --initial-cluster.";
-    "discovery-srv-name" Text, "", "Suffix of the service name of the SRV records.";
-    "discovery-fallback" Text, "exit", "Expected behavior when discovery services fails.";
-    "discovery-endpoints" Text, "", "V3 discovery: list of gRPC endpoints of the discovery service.";
-    "discovery-token" Text, "", "V3 discovery: discovery token for the etcd cluster to be bootstrapped.";
-    "discovery-dial-timeout" Duration, "2s", "V3 discovery: dial timeout for client connections (0 is unlimited).";
-    "discovery-request-timeout" Duration, "5s", "V3 discovery: timeout for discovery requests (excluding dial timeout).";
-    "discovery-keepalive-time" Duration, "2s", "V3 discovery: keepalive time for client connections; at least 10s are used, as in etcd.";
-    "discovery-keepalive-timeout" Duration, "6s", "V3 discovery: keepalive timeout for client connections.";
-    "discovery-insecure-transport" Bool, "true", "V3 discovery: disable transport security for endpoints without a scheme.";
-    "discovery-insecure-skip-tls-verify" Bool, "false", "V3 discovery: skip server certificate verification (only for testing purposes).";
-    "discovery-cert" Text, "", "V3 discovery: identify secure client using this TLS certificate file.";
-    "discovery-key" Text, "", "V3 discovery: identify secure client using this TLS key file.";
-    "discovery-cacert" Text, "", "V3 discovery: verify certificates of TLS-enabled secure servers using this CA bundle.";
-    "discovery-user" Text, "", "V3 discovery: username[:password] for authentication.";
-    "discovery-password" Text, "", "V3 discovery: password for authentication.";
-    "quorate-membership-rule" Text, "strict", "Which membership changes --strict-reconfig-check rejects: 'strict' (those that etcd rejects, and those that would make a further crash fatal while a voter is unhealthy) or 'etcd' (only those that etcd rejects).";
-    "hold-cluster-version" Text, "", "Keep the cluster version and the storage version from rising above this one (3.5, 3.6 or 3.7), so that etcd of that version can still start on the data and join. It holds while any member has the flag, and never lowers a version.";
-
-    ["Security"]
-    "cert-file" Text, "", "Path to the client server TLS cert file.";
-    "key-file" Text, "", "Path to the client server TLS key file.";
-    "client-cert-file" Text, "", "Path to an explicit peer client TLS cert file.";
-    "client-key-file" Text, "", "Path to an explicit peer client TLS key file.";
-    "client-cert-auth" Bool, "false", "Enable client cert authentication.";
-    "client-crl-file" Text, "", "Path to the client certificate revocation list file (DER).";
-    "client-cert-allowed-hostname" Text, "", "Allowed TLS hostname for client cert authentication.";
-    "trusted-ca-file" Text, "", "Path to the client server TLS trusted CA cert file.";
-    "auto-tls" Bool, "false", "Client TLS using generated certificates, which clients cannot verify.";
-    "peer-cert-file" Text, "", "Path to the peer server TLS cert file.";
-    "peer-key-file" Text, "", "Path to the peer server TLS key file.";
-    "peer-client-cert-file" Text, "", "Path to an explicit peer client TLS cert file.";
-    "peer-client-key-file" Text, "", "Path to an explicit peer client TLS key file.";
-    "peer-client-cert-auth" Bool, "false", "Enable peer client cert authentication.";
-    "peer-crl-file" Text, "", "Path to the peer certificate revocation list file (DER).";
-    "peer-trusted-ca-file" Text, "", "Path to the peer server TLS trusted CA file.";
-    "peer-auto-tls" Bool, "false", "Peer TLS using self-generated certificates.";
-    "peer-cert-allowed-cn" Text, "", "Comma-separated list of allowed CNs for inter-peer TLS authentication.";
-    "peer-cert-allowed-hostname" Text, "", "Allowed TLS hostname for inter peer authentication.";
-    "self-signed-cert-validity" Unsigned, "1", "The validity period of the client and peer certificates in years.";
-    "cipher-suites" Text, "", "Comma-separated list of supported TLS cipher suites between client/server and peers.";
-    "tls-min-version" Text, "TLS1.2", "Minimum TLS version supported: TLS1.2 or TLS1.3.";
-    "tls-max-version" Text, "", "Maximum TLS version supported: TLS1.2 or TLS1.3.";
-    "cors" Text, "*", "Whitelist of origins for CORS, or cross-origin resource sharing. Web pages can use the JSON gateway only if this flag is given and has their origin or *.";
-    "host-whitelist" Text, "*", "Acceptable hostnames from HTTP client requests, if server is not secure.";
-
-    ["Auth"]
-    "auth-token" Text, "simple", "Specify a v3 authentication token type and its options.";
-    "bcrypt-cost" Unsigned, "10", "The cost / strength of the bcrypt algorithm for hashing auth passwords.";
-    "auth-token-ttl" Unsigned, "300", "Time (in seconds) of the auth-token-ttl.";
-
-    ["Profiling and monitoring"]
-    "listen-metrics-urls" Urls, "", "List of URLs to listen on for the /metrics and /health endpoints.";
-    "enable-pprof" Bool, "false", "Serve CPU profiles at /debug/pprof/profile of the client URLs.";
-    "metrics" Text, "basic", "Set level of detail for exported metrics, 'extensive' to include server side grpc histogram metrics.";
-    "usage" Bool, "true", "Count requests by prefix and client, and report them and the space by prefix to `quorate top` and the console.";
-
-    ["Logging"]
-    "logger" Text, "zap", "Logger type; the only value is zap.";
-    "log-outputs" Text, "default", "'systemd/journal', or a list of 'stdout', 'stderr' and files.";
-    "log-level" Text, "info", "Log level: debug, info, warn, error, panic, or fatal.";
-    "log-format" Text, "json", "Log format: json or console.";
-    "enable-log-rotation" Bool, "false", "Enable log rotation of a single log-outputs file target.";
-    "log-rotation-config-json" Text, "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}", "Log rotation: the size of a file in MiB, the age in days and the number of backups to keep (0 is unlimited), local time in their names, and gzip.";
-    "warning-unary-request-duration" Duration, "300ms", "Set time duration after which a warning is logged if a unary request takes more than this duration.";
-
-    ["Audit log"]
-    "audit-log-path" Text, "", "File for one line of JSON about each selected call; stdout or - is standard output, and empty turns the audit log off. A link or a device is not rotated.";
-    "audit-log-max-bytes" Int, "1073741824", "Size of the audit log with its rotated files, beyond which the oldest is removed.";
-    "audit-writes" Text, "all", "Keys whose changes are in the audit log: all, none, or a comma-separated list of prefixes.";
-    "audit-reads" Text, "none", "Keys whose reads and watches are in the audit log: all, none, or a comma-separated list of prefixes.";
-    "audit-on-failure" Text, "drop", "While the audit log cannot be written: drop and count its lines, or refuse the selected calls, each of which then waits for a sync of the log.";
-
-    ["Distributed tracing"]
-    "enable-distributed-tracing" Bool, "false", "Send spans of calls to an OpenTelemetry collector.";
-    "distributed-tracing-address" Text, "localhost:4317", "Distributed tracing collector address.";
-    "distributed-tracing-service-name" Text, "etcd", "Distributed tracing service name.";
-    "distributed-tracing-instance-id" Text, "", "Distributed tracing instance ID.";
-    "distributed-tracing-sampling-rate" Int, "0", "Number of samples to collect per million spans.";
-
-    ["Features"]
-    "snapshot-catchup-entries" Unsigned, "5000", "Number of entries for a slow follower to catch up after compacting the raft log (0 is the default).";
-    "peer-skip-client-san-verification" Bool, "false", "Skip verification of SAN field in client certificate for peer connections.";
-    "corrupt-check-time" Duration, "0s", "Duration of time between cluster corruption check passes.";
-    "compact-hash-check-time" Duration, "1m0s", "Duration of time between leader checks followers compaction hashes.";
-    "compaction-batch-limit" Int, "0", "Sets the maximum revisions deleted in each compaction batch (0 defaults to 1000).";
-    "compaction-sleep-interval" Duration, "0", "Sets the sleep interval between each compaction batch (0 defaults to 10ms).";
-    "downgrade-check-time" Duration, "5s", "Duration of time between two downgrade status checks.";
-    "watch-progress-notify-interval" Duration, "10m0s", "Duration of periodical watch progress notification (0 is the default).";
-    "warning-apply-duration" Duration, "100ms", "Warning is generated if requests take more than this duration.";
-    "max-learners" Int, "1", "Set the max number of learner members allowed in the cluster membership.";
-    "bootstrap-defrag-threshold-megabytes" Unsigned, "0", "Enable the defrag during server bootstrap on condition that it will free at least the provided threshold of disk space.";
-
-    ["Unsafe features"]
-    "unsafe-no-fsync" Bool, "false", "Disables fsync, unsafe, will cause data loss.";
-    "force-new-cluster" Bool, "false", "Make this member the only one of its cluster: all other members are removed, and entries that are not known to be committed are dropped. Unsafe; `quorate util recover` first shows what would be lost.";
-
-    ["Flags of etcd 3.5 and 3.6"]
-    "experimental-bootstrap-defrag-threshold-megabytes" Renamed, "", "";
-    "experimental-compact-hash-check-time" Renamed, "", "";
-    "experimental-compaction-batch-limit" Renamed, "", "";
-    "experimental-compaction-sleep-interval" Renamed, "", "";
-    "experimental-corrupt-check-time" Renamed, "", "";
-    "experimental-distributed-tracing-address" Renamed, "", "";
-    "experimental-distributed-tracing-instance-id" Renamed, "", "";
-    "experimental-distributed-tracing-sampling-rate" Renamed, "", "";
-    "experimental-distributed-tracing-service-name" Renamed, "", "";
-    "experimental-downgrade-check-time" Renamed, "", "";
-    "experimental-enable-distributed-tracing" Renamed, "", "";
-    "experimental-memory-mlock" Renamed, "", "";
-    "experimental-peer-skip-client-san-verification" Renamed, "", "";
-    "experimental-snapshot-catchup-entries" Renamed, "", "";
-    "experimental-warning-apply-duration" Renamed, "", "";
-    "experimental-warning-unary-request-duration" Renamed, "", "";
-    "experimental-watch-progress-notify-interval" Renamed, "", "";
-    "experimental-compact-hash-check-enabled" Gate("CompactHashCheck"), "", "";
-    "experimental-enable-lease-checkpoint" Gate("LeaseCheckpoint"), "", "";
-    "experimental-enable-lease-checkpoint-persist" Gate("LeaseCheckpointPersist"), "", "";
-    "experimental-initial-corrupt-check" Gate("InitialCorruptCheck"), "", "";
-    "experimental-stop-grpc-service-on-defrag" Gate("StopGRPCServiceOnDefrag"), "", "";
-    "experimental-txn-mode-write-with-shared-buffer" Gate("TxnModeWriteWithSharedBuffer"), "", "";
-    "discovery" Removed("v2 discovery"), "", "";
-    "enable-v2" Removed("the v2 API"), "false", "";
-    "experimental-enable-v2v3" Removed("the v2 API"), "", "";
-    "proxy" Removed("the v2 proxy"), "off", "";
-    "discovery-proxy" Ignored, "", "";
-    "proxy-dial-timeout" Ignored, "", "";
-    "proxy-failure-wait" Ignored, "", "";
-    "proxy-read-timeout" Ignored, "", "";
-    "proxy-refresh-interval" Ignored, "", "";
-    "proxy-write-timeout" Ignored, "", "";
-    "cluster-active-size" Ignored, "", "";
-    "cluster-remove-delay" Ignored, "", "";
-    "cluster-sync-interval" Ignored, "", "";
-    "config" Ignored, "", "";
-    "force" Ignored, "", "";
-    "max-result-buffer" Ignored, "", "";
-    "max-retry-attempts" Ignored, "", "";
-    "peer-heartbeat-interval" Ignored, "", "";
-    "peer-election-timeout" Ignored, "", "";
-    "retry-interval" Ignored, "", "";
-    "snapshot" Ignored, "", "";
-    "v" Ignored, "", "";
-    "vv" Ignored, "", "";
-    "test.coverprofile" Ignored, "", "";
-    "test.outputdir" Ignored, "", "";
+use member_flags::Kind::{
+    Bool, Duration, Gate, Ignored, Int, Removed, Renamed, Text, Unsigned, Urls,
 };
+use member_flags::{Etcd, Operator, Scope};
+pub(crate) use member_flags::{FEATURE_GATES, FLAGS, Flag, Kind, find};
 
 /// The common names that may use the client port. As in etcd, only a file can set them.
 pub(crate) const CLIENT_NAMES: Flag = Flag {
     name: "client-transport-security.allowed-cn",
     kind: Text,
     default: "",
+    etcd: Etcd::All,
+    scope: Scope::Local,
+    operator: Operator::Reserved,
     help: "",
     section: "",
 };
-
-/// Every feature gate of etcd 3.7.
-pub(crate) const FEATURE_GATES: &[&str] = &[
-    "CompactHashCheck",
-    "FastLeaseKeepAlive",
-    "InitialCorruptCheck",
-    "LeaseCheckpoint",
-    "LeaseCheckpointPersist",
-    "PriorityRequest",
-    "SetMemberLocalAddr",
-    "StopGRPCServiceOnDefrag",
-    "TxnModeWriteWithSharedBuffer",
-];
 
 /// Flags that are validated and have no effect, because no value would make a difference.
 #[cfg(test)]
@@ -342,11 +80,6 @@ pub(crate) enum Error {
     /// `-h`, `--help`
     #[error("help requested")]
     Help,
-}
-
-/// Finds a flag by its name.
-pub(crate) fn find(name: &str) -> Option<&'static Flag> {
-    FLAGS.iter().find(|flag| flag.name == name)
 }
 
 impl Given {
@@ -534,7 +267,7 @@ pub(crate) fn nearest(unknown: &str) -> String {
     let flags = flags.map(|(likeness, name)| (likeness, format!("--{name}")));
     let switch = unknown.strip_prefix("enable-").unwrap_or(unknown);
     let switch = switch.strip_suffix("-enabled").unwrap_or(switch).replace('-', "");
-    let gates = FEATURE_GATES.iter().map(|gate| {
+    let gates = FEATURE_GATES.iter().map(|gate| gate.name).map(|gate| {
         let likeness = strsim::normalized_levenshtein(&switch, &gate.to_ascii_lowercase());
         (likeness, format!("--feature-gates={gate}=true"))
     });

@@ -5,7 +5,7 @@
 //! can contain passwords, so flags that name files, addresses or secrets are only parsed: no file
 //! is opened for them, and their values are not returned.
 
-use migration::{Flags, SETTINGS};
+use migration::Flags;
 
 use crate::config;
 use crate::flags::{self, Error, FLAGS, Flag, Given, Kind};
@@ -32,7 +32,7 @@ pub(crate) fn command_line(arguments: &[String]) -> Flags {
     let _ = all.replace_former_names(&mut Vec::new());
     review.is_from_file = !all.text("config-file").is_empty();
     review.forces_new_cluster = all.bool("force-new-cluster");
-    for &name in SETTINGS.iter().filter(|name| all.is_set(name)) {
+    for name in member_flags::names(|flag| flag.is_shared() && all.is_set(flag.name)) {
         let value = match (name, all.text(name)) {
             ("auth-token", text) => text.split(',').next().unwrap_or_default(),
             (_, text) => text,
@@ -177,7 +177,6 @@ mod tests {
         assert_eq!(shown.values().flatten().collect::<Vec<_>>(), ["1m", "9"]);
     }
 
-    /// The crate `migration` cannot use the table of flags, so it has the former names too.
     #[test]
     fn each_former_name_is_translated_for_etcd_3_7_as_for_this_program() {
         let version = migration::Target::parse("3.7").unwrap().series;
@@ -202,13 +201,6 @@ mod tests {
                     flag.name
                 );
             }
-        }
-    }
-
-    #[test]
-    fn the_settings_of_the_rules_are_flags() {
-        for name in SETTINGS.iter().chain(migration::QUORATE_FLAGS) {
-            assert!(flags::find(name).is_some_and(|flag| !flag.is_former()), "{name}");
         }
     }
 }

@@ -6,10 +6,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, anyhow};
-use migration::QUORATE_FLAGS;
 
 use crate::file;
-use crate::flags::{self, FLAGS, Given};
+use crate::flags::{self, FLAGS, Flag, Given};
 
 /// Adds the variables or the file to the flags of the command line.
 pub(crate) fn combine(mut given: Given, warnings: &mut Vec<String>) -> Result<Given> {
@@ -25,7 +24,7 @@ pub(crate) fn combine(mut given: Given, warnings: &mut Vec<String>) -> Result<Gi
     warnings.push(format!(
         "loaded server configuration from {path}, other configuration command line flags and environment variables will be ignored if provided"
     ));
-    let own_variables = environment(|flag| QUORATE_FLAGS.contains(&flag))?;
+    let own_variables = environment(|name| flags::find(name).is_some_and(Flag::is_own))?;
     given.add_environment(own_variables.into_iter(), warnings)?;
     next_to_file(from_file, &given, warnings)
 }
@@ -43,7 +42,7 @@ fn next_to_file(mut from_file: Given, given: &Given, warnings: &mut Vec<String>)
             warnings.push(format!(
                 "--{name} is ignored: the configuration file has another value; remove one of them"
             ));
-        } else if let Some(flag) = flags::find(name).filter(|_| QUORATE_FLAGS.contains(&name)) {
+        } else if let Some(flag) = flags::find(name).filter(|flag| flag.is_own()) {
             from_file.set(flag, value.to_owned())?;
             warnings.push(format!(
                 "--{name}={value} applies next to the configuration file, because it is a setting of Quorate"

@@ -382,6 +382,7 @@ fn auto_compaction(given: &Given, warn: &mut Vec<String>) -> Result<Option<AutoC
 
 /// `--feature-gates=Name=bool,…` with etcd 3.7's names.
 fn feature_gates(text: &str, warn: &mut Vec<String>) -> Result<Features> {
+    let gate = |name: &str| flags::FEATURE_GATES.iter().find(|gate| gate.name == name);
     let mut named = BTreeMap::new();
     for pair in flags::split_list(text) {
         let (name, value) = pair.split_once('=').ok_or_else(|| {
@@ -395,29 +396,32 @@ fn feature_gates(text: &str, warn: &mut Vec<String>) -> Result<Features> {
             )
         })?;
         ensure!(
-            flags::FEATURE_GATES.contains(&name) || name == "AllAlpha" || name == "AllBeta",
+            gate(name).is_some() || name == "AllAlpha" || name == "AllBeta",
             "invalid value {pair:?} for flag --feature-gates: unrecognized feature gate: {name}"
         );
         named.insert(name.to_owned(), on);
     }
     // A gate that is named has precedence over `AllAlpha` and `AllBeta`, in any order.
-    let alpha = |name: &str| named.get(name).or(named.get("AllAlpha")) == Some(&true);
-    let beta = |name: &str| named.get(name).or(named.get("AllBeta")) != Some(&false);
-    if !beta("TxnModeWriteWithSharedBuffer") {
+    let is_on = |name: &str| {
+        let default = gate(name).expect("a gate of the table").default;
+        let group = if default { "AllBeta" } else { "AllAlpha" };
+        named.get(name).or(named.get(group)).copied().unwrap_or(default)
+    };
+    if !is_on("TxnModeWriteWithSharedBuffer") {
         warn.push(
             "feature gate TxnModeWriteWithSharedBuffer=false has no effect: transactions have no read buffer to copy"
                 .to_owned(),
         );
     }
     Ok(Features {
-        initial_corrupt_check: alpha("InitialCorruptCheck"),
-        compact_hash_check: alpha("CompactHashCheck"),
-        lease_checkpoint: alpha("LeaseCheckpoint"),
-        lease_checkpoint_persist: alpha("LeaseCheckpointPersist"),
-        slow_lease_keep_alive: !beta("FastLeaseKeepAlive"),
-        priority_request: alpha("PriorityRequest"),
-        set_member_local_addr: alpha("SetMemberLocalAddr"),
-        stop_grpc_service_on_defrag: alpha("StopGRPCServiceOnDefrag"),
+        initial_corrupt_check: is_on("InitialCorruptCheck"),
+        compact_hash_check: is_on("CompactHashCheck"),
+        lease_checkpoint: is_on("LeaseCheckpoint"),
+        lease_checkpoint_persist: is_on("LeaseCheckpointPersist"),
+        slow_lease_keep_alive: !is_on("FastLeaseKeepAlive"),
+        priority_request: is_on("PriorityRequest"),
+        set_member_local_addr: is_on("SetMemberLocalAddr"),
+        stop_grpc_service_on_defrag: is_on("StopGRPCServiceOnDefrag"),
     })
 }
 
@@ -432,7 +436,8 @@ mod tests {
             let features = feature_gates(&format!("{gate}={on}"), &mut warnings).unwrap();
             (format!("{features:?}"), warnings)
         };
-        for gate in flags::FEATURE_GATES.iter().chain(&["AllAlpha", "AllBeta"]) {
+        for gate in flags::FEATURE_GATES.iter().map(|gate| gate.name).chain(["AllAlpha", "AllBeta"])
+        {
             assert_ne!(outcome(gate, true), outcome(gate, false), "{gate}");
             assert_eq!(outcome(gate, true).1, [""; 0], "{gate}");
         }

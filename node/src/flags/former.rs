@@ -10,19 +10,6 @@ use std::fmt::Display;
 
 use super::{Error, FLAGS, Flag, Given, Kind, find};
 
-impl Flag {
-    /// Whether this is the former name of a flag or of a feature gate.
-    pub(crate) fn is_former(&self) -> bool {
-        matches!(self.kind, Kind::Renamed | Kind::Gate(_))
-    }
-
-    /// The flag that has replaced one of the kind [`Kind::Renamed`].
-    pub(crate) fn successor(&self) -> &'static Flag {
-        let name = self.name.strip_prefix("experimental-");
-        name.and_then(find).expect("a flag of the table")
-    }
-}
-
 impl Given {
     /// Sets the former name of a variable or key with `set`, whose error is only a warning.
     pub(crate) fn set_optional<E: Display>(
@@ -121,7 +108,6 @@ impl Given {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::flags::FEATURE_GATES;
 
     fn read(line: &str, variables: &[(&str, &str)]) -> Result<(Given, Vec<String>), Error> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
@@ -132,17 +118,6 @@ mod tests {
         given.add_environment(variables, &mut warnings)?;
         given.replace_former_names(&mut warnings)?;
         Ok((given, warnings))
-    }
-
-    #[test]
-    fn every_former_name_has_a_successor() {
-        for flag in FLAGS {
-            match flag.kind {
-                Kind::Renamed => assert_ne!(flag.successor().kind, Kind::Renamed),
-                Kind::Gate(name) => assert!(FEATURE_GATES.contains(&name), "{name}"),
-                _ => {}
-            }
-        }
     }
 
     #[test]

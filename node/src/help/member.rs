@@ -3,8 +3,6 @@
 //! Scripts read it, so the first line of a flag has etcd's form, `  --name 'default'`, and no other
 //! line begins with two spaces and a dash.
 
-use migration::QUORATE_FLAGS;
-
 use super::wrap::{self, WIDTH};
 use crate::flags::{FLAGS, Flag, Kind};
 
@@ -68,7 +66,7 @@ fn description(flag: &Flag) -> String {
         Kind::Duration => "duration",
         Kind::Text | Kind::Ignored | Kind::Removed(_) | Kind::Renamed | Kind::Gate(_) => "string",
     };
-    let mark = if QUORATE_FLAGS.contains(&flag.name) { ", Quorate only" } else { "" };
+    let mark = if flag.is_own() { ", Quorate only" } else { "" };
     format!("[{kind}{mark}] {}", flag.help)
 }
 
@@ -107,6 +105,9 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part:?} is not in {text}");
         }
-        assert_eq!(text.matches(", Quorate only]").count(), QUORATE_FLAGS.len());
+        assert_eq!(
+            text.matches(", Quorate only]").count(),
+            member_flags::names(Flag::is_own).len()
+        );
     }
 }

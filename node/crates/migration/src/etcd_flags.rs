@@ -5,105 +5,16 @@
 
 use std::collections::BTreeMap;
 
+use member_flags::{FEATURE_GATES, FLAGS, Flag, Kind};
+
 use crate::version::Version;
 
 /// The settings that a member was given, by the name of their flag without dashes. A value is `None`
 /// if the member does not show it.
 pub type Settings = BTreeMap<String, Option<String>>;
 
-/// The flags that no etcd has.
-pub const QUORATE_FLAGS: &[&str] = &[
-    "audit-log-max-bytes",
-    "audit-log-path",
-    "audit-on-failure",
-    "audit-reads",
-    "audit-writes",
-    "auto-defrag",
-    "auto-repair",
-    "auto-withdraw",
-    "hold-cluster-version",
-    "index-cache-min-bytes",
-    "quorate-membership-rule",
-    "repair-diverged",
-    "scrub-interval",
-    "usage",
-];
-
-/// The flags that a new member needs too, since clients or peers notice them. Their values are
-/// printed, so none of them may contain a secret.
-pub const SETTINGS: &[&str] = &[
-    "auth-token",
-    "auth-token-ttl",
-    "auto-compaction-mode",
-    "auto-compaction-retention",
-    "auto-tls",
-    "bcrypt-cost",
-    "cipher-suites",
-    "client-cert-allowed-hostname",
-    "client-cert-auth",
-    "compact-hash-check-time",
-    "corrupt-check-time",
-    "cors",
-    "election-timeout",
-    "enable-grpc-gateway",
-    "feature-gates",
-    "grpc-keepalive-min-time",
-    "heartbeat-interval",
-    "host-whitelist",
-    "max-concurrent-streams",
-    "max-learners",
-    "max-request-bytes",
-    "max-txn-ops",
-    "peer-auto-tls",
-    "peer-cert-allowed-cn",
-    "peer-cert-allowed-hostname",
-    "peer-client-cert-auth",
-    "peer-skip-client-san-verification",
-    "quota-backend-bytes",
-    "snapshot-count",
-    "strict-reconfig-check",
-    "tls-max-version",
-    "tls-min-version",
-    "watch-progress-notify-interval",
-];
-
-const FORMER: &str = "experimental-";
 const GATES: &str = "feature-gates";
 const V3_6: Version = Version::new(3, 6, 0);
-const V3_7: Version = Version::new(3, 7, 0);
-
-/// The flags that have the prefix [`FORMER`] in 3.5, and none from 3.6 on.
-const RENAMED: &[&str] = &[
-    "bootstrap-defrag-threshold-megabytes",
-    "compact-hash-check-time",
-    "compaction-batch-limit",
-    "compaction-sleep-interval",
-    "corrupt-check-time",
-    "distributed-tracing-address",
-    "distributed-tracing-instance-id",
-    "distributed-tracing-sampling-rate",
-    "distributed-tracing-service-name",
-    "downgrade-check-time",
-    "enable-distributed-tracing",
-    "memory-mlock",
-    "peer-skip-client-san-verification",
-    "snapshot-catchup-entries",
-    "warning-apply-duration",
-    "warning-unary-request-duration",
-    "watch-progress-notify-interval",
-];
-
-/// The flags of 3.5 that are feature gates from 3.6 on.
-const FORMER_GATES: &[(&str, &str)] = &[
-    ("experimental-compact-hash-check-enabled", "CompactHashCheck"),
-    ("experimental-enable-lease-checkpoint", "LeaseCheckpoint"),
-    ("experimental-enable-lease-checkpoint-persist", "LeaseCheckpointPersist"),
-    ("experimental-initial-corrupt-check", "InitialCorruptCheck"),
-    ("experimental-stop-grpc-service-on-defrag", "StopGRPCServiceOnDefrag"),
-    ("experimental-txn-mode-write-with-shared-buffer", "TxnModeWriteWithSharedBuffer"),
-];
-
-const GATES_FROM_3_7: &[&str] = &["FastLeaseKeepAlive", "PriorityRequest"];
 
 /// How the flags of a Quorate member change for etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -121,21 +32,26 @@ impl EtcdFlags {
     pub fn of(settings: &Settings, series: Version) -> EtcdFlags {
         let mut flags = EtcdFlags::default();
         for (given, value) in settings {
-            if given == GATES || former_gate(given).is_some() {
+            // A later version of Quorate may have more flags.
+            let Some(flag) = member_flags::find(given) else {
                 continue;
-            }
-            let present = given.strip_prefix(FORMER).filter(|name| RENAMED.contains(name));
-            let name = present.unwrap_or(given);
-            let spelled = spelling(name, series);
-            let is_lost = spelled.as_ref() != Some(given);
+            };
+            let present = match flag.kind {
+                Kind::Gate(_) => continue,
+                _ if flag.name == GATES => continue,
+                Kind::Renamed => flag.successor(),
+                _ => flag,
+            };
+            let spelled = spelling(present, series);
+            let is_lost = spelled != Some(flag.name);
             if is_lost {
                 flags.lost.push(format!("--{given}"));
             }
             // As at the start of a member, the present name has precedence.
-            let is_overridden = present.is_some_and(|name| settings.contains_key(name));
+            let is_overridden = flag.is_former() && settings.contains_key(present.name);
             if let Some(spelled) = spelled
                 && !is_overridden
-                && (is_lost || SETTINGS.contains(&name))
+                && (is_lost || present.is_shared())
             {
                 match value {
                     Some(value) => flags.needed.push(format!("--{spelled}={value}")),
@@ -156,7 +72,7 @@ impl EtcdFlags {
     fn add_gates(&mut self, settings: &Settings, series: Version) {
         let mut gates = BTreeMap::new();
         for (flag, value) in settings {
-            if let Some(gate) = former_gate(flag) {
+            if let Some((_, gate)) = former_gates().find(|(former, _)| former == flag) {
                 gates.insert(gate, value.as_deref().unwrap_or("true"));
                 self.lost.extend((series >= V3_6).then(|| format!("--{flag}")));
             }
@@ -166,16 +82,21 @@ impl EtcdFlags {
         let pairs = pairs.filter_map(|pair| pair.split_once('='));
         gates.extend(pairs.map(|(gate, value)| (gate.trim(), value.trim())));
 
-        let given = gates.len();
-        gates.retain(|gate, _| series >= V3_7 || !GATES_FROM_3_7.contains(gate));
-        if list.is_some() && (series < V3_6 || gates.len() < given) {
-            self.lost.push(format!("--{GATES}"));
-        }
         if series < V3_6 {
-            for (flag, gate) in FORMER_GATES {
+            self.lost.extend(list.map(|_| format!("--{GATES}")));
+            for (flag, gate) in former_gates() {
                 self.needed.extend(gates.get(gate).map(|value| format!("--{flag}={value}")));
             }
-        } else if !gates.is_empty() {
+            return;
+        }
+        let given = gates.len();
+        for gate in FEATURE_GATES.iter().filter(|gate| !series.is_among(gate.etcd)) {
+            gates.remove(gate.name);
+        }
+        if gates.len() < given {
+            self.lost.push(format!("--{GATES}"));
+        }
+        if !gates.is_empty() {
             let pairs = gates.iter().map(|(gate, value)| format!("{gate}={value}"));
             self.needed.push(format!("--{GATES}={}", pairs.collect::<Vec<_>>().join(",")));
         }
@@ -192,24 +113,20 @@ pub(crate) fn quoted(value: &str) -> String {
     }
 }
 
-fn former_gate(flag: &str) -> Option<&'static str> {
-    FORMER_GATES.iter().find(|(former, _)| *former == flag).map(|(_, gate)| *gate)
+/// The flags of 3.5 that are feature gates from 3.6 on, each with its gate.
+fn former_gates() -> impl Iterator<Item = (&'static str, &'static str)> {
+    FLAGS.iter().filter_map(|flag| match flag.kind {
+        Kind::Gate(gate) => Some((flag.name, gate)),
+        _ => None,
+    })
 }
 
 /// The name that a flag has in this series; `None` if it has no such flag.
-fn spelling(name: &str, series: Version) -> Option<String> {
-    let exists = match name {
-        _ if QUORATE_FLAGS.contains(&name) => false,
-        "discovery" | "discovery-proxy" => series < V3_7,
-        "discovery-fallback" | "discovery-srv" | "discovery-srv-name" => true,
-        "enable-v2" | "experimental-enable-v2v3" => series < V3_6,
-        "log-format" | "max-learners" | "warning-unary-request-duration" => series >= V3_6,
-        _ if name.starts_with("discovery-") => series >= V3_6,
-        _ if name.starts_with("proxy") => series < V3_6,
-        _ => true,
-    };
-    let prefix = if series < V3_6 && RENAMED.contains(&name) { FORMER } else { "" };
-    exists.then(|| format!("{prefix}{name}"))
+fn spelling(present: &'static Flag, series: Version) -> Option<&'static str> {
+    let mut renamed = FLAGS.iter().filter(|flag| flag.kind == Kind::Renamed);
+    let former = renamed.find(|flag| flag.successor().name == present.name);
+    let mut names = [present].into_iter().chain(former);
+    names.find(|flag| series.is_among(flag.etcd)).map(|flag| flag.name)
 }
 
 #[cfg(test)]

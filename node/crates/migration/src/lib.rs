@@ -35,7 +35,7 @@ pub mod way_out;
 pub use cause::Cause;
 pub use client_ports::{ClientPort, NewClientPort, PortTls, Trust};
 pub use cluster::{Cluster, Member};
-pub use etcd_flags::{EtcdFlags, QUORATE_FLAGS, SETTINGS, Settings};
+pub use etcd_flags::{EtcdFlags, Settings};
 pub use finding::{Code, Finding, Method, Severity};
 pub use observed::{
     Access, Alarm, Disk, Endpoint, Failure, Flags, Listed, Login, NewCertificate, NewMember,

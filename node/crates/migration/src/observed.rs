@@ -174,7 +174,7 @@ pub struct Flags {
     pub errors: Vec<String>,
     /// What Quorate would log at its start.
     pub warnings: Vec<String>,
-    /// Its values of [`SETTINGS`](crate::SETTINGS). That of `auth-token` is only the type.
+    /// Its values of the flags that a new member needs too. That of `auth-token` is only the type.
     pub settings: BTreeMap<&'static str, String>,
 }
 

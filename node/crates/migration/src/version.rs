@@ -46,6 +46,11 @@ impl Version {
         Version { patch: 0, ..self }
     }
 
+    /// Whether this version of etcd has a flag or a feature gate.
+    pub(crate) fn is_among(self, versions: member_flags::Etcd) -> bool {
+        versions.includes(self.minor)
+    }
+
     /// `3.5` for 3.5.16.
     pub fn major_minor(self) -> String {
         format!("{}.{}", self.major, self.minor)

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use member_flags::Operator;
+
 use crate::cluster::migration::CheckReport;
 use crate::cluster::objects::ClusterObjects;
 
@@ -12,31 +14,8 @@ const VALUE_CHARS_MAX: usize = 100;
 
 const RETENTION: &str = "auto-compaction-retention";
 
-/// The flags that clients or peers notice, with their fields in `spec.options`. Their values are no
-/// secrets. The quota, TLS and the tokens have obstacles of their own.
-const FIELDS: &[(&str, &str)] = &[
-    ("auth-token-ttl", "extraArgs"),
-    ("auto-compaction-mode", "autoCompaction.mode"),
-    (RETENTION, "autoCompaction.retention"),
-    ("bcrypt-cost", "extraArgs"),
-    ("cipher-suites", "extraArgs"),
-    ("compact-hash-check-time", "extraArgs"),
-    ("corrupt-check-time", "extraArgs"),
-    ("cors", "extraArgs"),
-    ("election-timeout", "electionTimeout"),
-    ("enable-grpc-gateway", "extraArgs"),
-    ("feature-gates", "extraArgs"),
-    ("grpc-keepalive-min-time", "extraArgs"),
-    ("heartbeat-interval", "heartbeatInterval"),
-    ("host-whitelist", "extraArgs"),
-    ("max-concurrent-streams", "extraArgs"),
-    ("max-request-bytes", "maxRequestBytes"),
-    ("max-txn-ops", "maxTxnOps"),
-    ("snapshot-count", "snapshotCount"),
-    ("tls-max-version", "extraArgs"),
-    ("tls-min-version", "extraArgs"),
-    ("watch-progress-notify-interval", "watchProgressNotifyInterval"),
-];
+/// These flags have obstacles of their own.
+const OBSTACLES: [&str; 2] = ["auth-token", "quota-backend-bytes"];
 
 /// With a lower value than the source's, the members would reject requests of its clients.
 const LIMITS: [&str; 2] = ["max-request-bytes", "max-txn-ops"];
@@ -45,13 +24,13 @@ const LIMITS: [&str; 2] = ["max-request-bytes", "max-txn-ops"];
 pub(super) fn warning(objects: &ClusterObjects, report: &CheckReport) -> Option<String> {
     let flags = manifests::shared_arguments(&objects.cluster.spec.options);
     let source = of_source(objects, report);
-    let lacking = FIELDS.iter().filter_map(|(flag, field)| {
-        let value = source.get(*flag)?;
+    let lacking = source.iter().filter_map(|(flag, value)| {
+        let field = field(flag)?;
         let start = format!("--{flag}=");
         let own =
             flags.iter().find_map(|own| own.strip_prefix(&start)).filter(|own| !own.is_empty());
         let is_lower = |own: &str| own.parse::<u64>().ok() < value.parse().ok();
-        let is_lacking = own.is_none_or(|own| LIMITS.contains(flag) && is_lower(own));
+        let is_lacking = own.is_none_or(|own| LIMITS.contains(&flag.as_str()) && is_lower(own));
         is_lacking.then(|| format!("spec.options.{field} for {start}{value:.VALUE_CHARS_MAX$}"))
     });
     let lacking: Vec<String> = lacking.collect();
@@ -68,6 +47,17 @@ pub(super) fn replaces(objects: &ClusterObjects, report: &CheckReport, code: &st
                 || of_source(objects, report).contains_key(RETENTION)
         }
         _ => false,
+    }
+}
+
+/// The field in `spec.options` of a flag that clients or peers notice. Its value is no secret.
+fn field(name: &str) -> Option<&'static str> {
+    let flag = member_flags::find(name)?;
+    match flag.operator {
+        _ if !flag.is_shared() || OBSTACLES.contains(&name) => None,
+        Operator::Field(field) => Some(field),
+        Operator::Extra | Operator::Matching(_) => Some("extraArgs"),
+        Operator::Reserved | Operator::Unsupported => None,
     }
 }
 

@@ -64,6 +64,28 @@ fn every_flag_in_the_help_of_etcd_3_5_to_3_7_is_known() {
     }
 }
 
+/// etcd logs each variable that belongs to none of its flags, and then exits for the invalid values.
+#[test]
+fn each_etcd_lacks_exactly_the_flags_that_the_table_states() {
+    let variable = |name: &str| format!("ETCD_{}", name.to_uppercase().replace('-', "_"));
+    // With these two, etcd would not read the other variables.
+    let names = member_flags::names(|flag| !["config-file", "version"].contains(&flag.name));
+    for (version, minor) in [("etcd-3.5.35", 5), ("etcd-last-release", 6), ("etcd", 7)] {
+        let Some(etcd) = tool(version) else {
+            return report_skipped_test("versions_of_flags", MISSING);
+        };
+        let variables = names.iter().map(|name| (variable(name), "invalid"));
+        let output = Command::new(etcd).env_clear().envs(variables).output();
+        let log = String::from_utf8(output.expect("etcd starts").stderr).expect("text");
+        let unknown: String = log.lines().filter(|line| line.contains("unrecognized")).collect();
+        assert_eq!(
+            member_flags::names(|flag| unknown.contains(&format!("\"{}=", variable(flag.name)))),
+            member_flags::names(|flag| !flag.etcd.includes(minor)),
+            "{version}"
+        );
+    }
+}
+
 #[test]
 fn a_duration_is_accepted_exactly_if_etcd_accepts_it() {
     let Some(etcd) = tool("etcd") else {

@@ -8,16 +8,6 @@ use crate::etcd_flags::quoted;
 use crate::finding::{Code, Findings};
 use crate::observed::{Flags, Status};
 
-/// The settings in which members must agree, or they decide differently.
-pub(super) const EQUAL: &[&str] = &[
-    "auth-token",
-    "election-timeout",
-    "heartbeat-interval",
-    "max-learners",
-    "max-request-bytes",
-    "max-txn-ops",
-];
-
 const QUOTA: &str = "quota-backend-bytes";
 
 pub(super) fn check(cluster: &Cluster, findings: &mut Findings) {
@@ -34,7 +24,7 @@ pub(super) fn check(cluster: &Cluster, findings: &mut Findings) {
         to_copy(status, findings);
     }
     let seen = cluster.old_statuses().filter_map(|status| visible(status).ok());
-    for name in EQUAL {
+    for name in must_be_equal() {
         let values = seen.clone().map(|flags| flags.settings.get(name));
         let values = values.map(|value| value.map_or("not set".to_owned(), |text| quoted(text)));
         differing(name, &values.collect(), findings);
@@ -42,6 +32,11 @@ pub(super) fn check(cluster: &Cluster, findings: &mut Findings) {
     let quotas = cluster.statuses().map(|status| status.quota_bytes);
     let quotas = quotas.filter(|quota| *quota != 0).map(|quota| quota.to_string());
     differing(QUOTA, &quotas.collect(), findings);
+}
+
+/// The settings in which members must agree, or they decide differently.
+pub(super) fn must_be_equal() -> Vec<&'static str> {
+    member_flags::names(|flag| flag.scope == member_flags::Scope::Equal)
 }
 
 /// The command line, if it has the settings of the member.

@@ -1,6 +1,6 @@
 //! Rules for a move to etcd: its version, its quota and its flags.
 
-use super::flags::{EQUAL, differing, visible};
+use super::flags::{differing, must_be_equal, visible};
 use super::versions::{SERIES_MAX, of_target};
 use crate::cluster::Cluster;
 use crate::etcd_flags::{EtcdFlags, quoted};
@@ -162,10 +162,10 @@ fn compare(etcd: &Status, own: &Status, findings: &mut Findings) {
     };
     let is_old =
         Version::parse(&etcd.version).is_some_and(|version| version < Version::new(3, 6, 0));
-    for name in EQUAL {
-        let ours = settings.given.get(*name);
+    for name in must_be_equal() {
+        let ours = settings.given.get(name);
         // A value that is not shown cannot be compared, and etcd 3.5 has no limit of learners to set.
-        if ours == Some(&None) || (is_old && *name == "max-learners") {
+        if ours == Some(&None) || (is_old && name == "max-learners") {
             continue;
         }
         let values = [flags.settings.get(name), ours.and_then(Option::as_ref)];

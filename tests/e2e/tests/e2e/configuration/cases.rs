@@ -202,27 +202,14 @@ fn saved(settings: &Settings) -> Vec<(&'static str, Vec<u8>)> {
     files
 }
 
-/// Flags that only Quorate has, so there is nothing to compare.
-const OWN_FLAGS: &[&str] = &[
-    "audit-log-max-bytes",
-    "audit-log-path",
-    "audit-on-failure",
-    "audit-reads",
-    "audit-writes",
-    "auto-defrag",
-    "auto-repair",
-    "auto-withdraw",
-    "hold-cluster-version",
-    "index-cache-min-bytes",
-    "repair-diverged",
-    "scrub-interval",
-    "usage",
-];
-
-/// The flags in the help of either program, with the types of their defaults.
+/// The flags in the help of either program, with the types of their defaults. The table of flags only
+/// excludes Quorate's own, so an error in it cannot hide a flag of etcd.
 fn flags() -> BTreeMap<String, Type> {
     let mut flags = BTreeMap::new();
-    for program in [Kind::Etcd.program().expect("found before"), quorate()] {
+    let own = member_flags::names(member_flags::Flag::is_own);
+    for (program, excluded) in
+        [(Kind::Etcd.program().expect("found before"), Vec::new()), (quorate(), own)]
+    {
         let help = Command::new(program).arg0("etcd").arg("--help").output();
         let help = help.expect("the program starts").stdout;
         let help = String::from_utf8_lossy(&help);
@@ -235,8 +222,7 @@ fn flags() -> BTreeMap<String, Type> {
             let default = default.trim().trim_matches('\'');
             let ends = |ends: &[&str]| ends.iter().any(|end| name.ends_with(end));
             let kind = match default {
-                _ if name == "version" || name.starts_with("quorate-") => continue,
-                _ if OWN_FLAGS.contains(&name) => continue,
+                _ if name == "version" || excluded.contains(&name) => continue,
                 "true" | "false" => Type::Switch,
                 _ if name == "memory-mlock" => Type::Switch,
                 _ if name == "heartbeat-interval" || name == "election-timeout" => Type::Number,

@@ -188,7 +188,7 @@ fn every_flag_of_the_member_is_allowed_or_rejected_with_its_reason() {
         Err(error) => {
             assert!(
                 error.contains("extraArgs must not have"),
-                "add {flag} to a table in crd/src/extra_args.rs: {error}"
+                "the row of {flag} in the table of flags does not allow its default: {error}"
             );
             false
         }
