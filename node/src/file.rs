@@ -23,7 +23,7 @@ use crate::flags::{self, CLIENT_NAMES, Flag, Given, Kind};
 use yaml::{Mapping, Scalar, Value};
 
 /// A configuration has a few kilobytes; a file above this size is another file, and is rejected.
-const FILE_BYTES_MAX: u64 = 4 << 20;
+pub(crate) const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Keys in sections, with the corresponding flags.
 const IN_SECTIONS: &[(&str, &str)] = &[

@@ -8,9 +8,9 @@
 //!
 //! [`flush`] waits for the writers; `exit.rs` calls it on every way out of the process.
 
-mod format;
+pub(crate) mod format;
 mod output;
-mod queue;
+pub(crate) mod queue;
 mod rotation;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -33,7 +33,7 @@ pub(crate) use self::rotation::Rotation;
 
 /// The process exits without its queued lines if no output accepts any for this long. An output
 /// that is slow gets only the last lines after the same time.
-const LOG_EXIT_WAIT: Duration = Duration::from_secs(5);
+pub(crate) const LOG_EXIT_WAIT: Duration = Duration::from_secs(5);
 
 /// A signal handler cannot wait for a condition variable, so [`flush`] polls.
 const FLUSH_POLL: Duration = Duration::from_millis(1);

@@ -31,7 +31,7 @@ use crate::urls::Listeners;
 
 /// How long a stopping member waits for open requests and their responses: as long as etcd does with
 /// the default election timeout.
-const DRAIN: Duration = Duration::from_secs(7);
+pub(crate) const DRAIN: Duration = Duration::from_secs(7);
 
 /// The pause after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

@@ -21,7 +21,7 @@ use crate::urls::{self, Advertised};
 use crate::values::{or_default, positive};
 
 /// The longest election timeout that etcd accepts, in milliseconds (embed `maxElectionMs`).
-const ELECTION_MS_MAX: i64 = 50_000;
+pub(crate) const ELECTION_MS_MAX: i64 = 50_000;
 
 /// The shortest timeouts of peer connections (etcd `rafthttp.DefaultConnReadTimeout`); shorter
 /// values are raised to it.

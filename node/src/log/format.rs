@@ -12,7 +12,7 @@ use tracing::{Event, Level};
 
 /// A longer text in a line is cut off. The keys of one request could otherwise displace all lines
 /// in a queue.
-const LOG_VALUE_BYTES_MAX: usize = 64 << 10;
+pub(crate) const LOG_VALUE_BYTES_MAX: usize = 64 << 10;
 
 /// `--log-format`
 #[derive(Clone, Copy)]

@@ -8,10 +8,10 @@ use super::format::Line;
 
 /// About 10,000 lines. Beyond this limit the oldest lines are dropped, because the newest ones have
 /// the reason for an exit.
-const LOG_QUEUE_BYTES_MAX: usize = 4 << 20;
+pub(crate) const LOG_QUEUE_BYTES_MAX: usize = 4 << 20;
 
 /// The lines that a slow output still gets when the process exits.
-const LOG_LAST_LINES_BYTES: usize = 16 << 10;
+pub(crate) const LOG_LAST_LINES_BYTES: usize = 16 << 10;
 
 /// `PIPE_BUF`: a pipe takes this much entirely or not at all, so an exit leaves no half line in it.
 const BATCH_BYTES_MAX: usize = 4096;

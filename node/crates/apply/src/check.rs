@@ -26,7 +26,7 @@ pub const TXN_DEPTH_MAX: usize = 32;
 /// only each level on its own, so that a request of 1 MB may contain 100,000 of them. The applier
 /// does nothing else while it executes a transaction, so without these limits a small request could
 /// stop all members for hours.
-pub(crate) const TXN_OPS_TOTAL_MAX: usize = 4096;
+pub const TXN_OPS_TOTAL_MAX: usize = 4096;
 
 /// A transaction with one level may have `--max-txn-ops` comparisons and as many operations in each
 /// branch. If that is more than [`TXN_OPS_TOTAL_MAX`], this is the limit.
@@ -35,12 +35,12 @@ const LISTS_PER_LEVEL: usize = 3;
 /// Comparisons and reads over ranges of a transaction and all transactions in it. Each may visit
 /// every key of the store. As above, a single level may always have as many as `--max-txn-ops`
 /// allows; this is that number for the default.
-pub(crate) const TXN_RANGES_MAX: usize = 384;
+pub const TXN_RANGES_MAX: usize = 384;
 
 /// Keys that all ranges of a transaction may visit together in the applier, which takes about a
 /// second. A single range may be larger. A read-only transaction has no limit: it runs on another
 /// thread, like the range requests that a client could send in its place.
-pub(crate) const TXN_VISITED_KEYS_MAX: usize = 1_000_000;
+pub const TXN_VISITED_KEYS_MAX: usize = 1_000_000;
 
 /// Validates a range request.
 ///

@@ -61,6 +61,11 @@ pub use received::check_database;
 pub use request::request_type;
 pub use txn::{clear_negative_revisions, is_read_only, is_serializable, read_only_txn};
 
+// For `quorate reference limits`.
+pub use check::{TXN_DEPTH_MAX, TXN_OPS_TOTAL_MAX, TXN_RANGES_MAX, TXN_VISITED_KEYS_MAX};
+pub use quota::BYTES_DEFAULT;
+pub use txn::RANGES_BYTES_MAX;
+
 /// The stack of the thread that applies entries. An entry from an etcd member may contain up to
 /// 5000 levels of transactions ([`api::nesting`]), and most functions here call themselves for each
 /// level. Memory is used only for the levels that occur.

@@ -10,7 +10,7 @@ use api::etcdserverpb::{
 use backend::Backend;
 
 /// The default quota: 2 GiB.
-pub(crate) const BYTES_DEFAULT: u64 = 2 << 30;
+pub const BYTES_DEFAULT: u64 = 2 << 30;
 
 /// Estimated metadata of a key, in addition to key and value.
 const KEY_OVERHEAD: u64 = 256;

@@ -24,7 +24,7 @@ use crate::results::Results;
 /// The memory for the results of the ranges in one transaction with changes. Many ranges over a large
 /// store would otherwise use up the memory. Beyond the limit the client gets an error although the
 /// transaction was applied. Read-only transactions do not use this limit.
-const RANGES_BYTES_MAX: usize = 128 << 20;
+pub const RANGES_BYTES_MAX: usize = 128 << 20;
 
 /// Keys that a comparison over a range reads first; each further read takes four times as many, up
 /// to [`COMPARED_KEYS_MAX`]. Most comparisons that fail do so at the first keys.

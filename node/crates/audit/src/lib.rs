@@ -31,3 +31,7 @@ pub use output_lock::OutputLock;
 pub use policy::{Policy, Prefixes};
 pub use rotated::{Name, Rotated, rotated_files};
 pub use subject::Subject;
+
+// For `quorate reference limits`.
+pub use line::OPERATIONS_BYTES_MAX;
+pub use log::{DISK_WAIT_MAX, QUEUE_BYTES_MAX};

@@ -23,7 +23,7 @@ const TEXT_BYTES_MAX: usize = 1024;
 
 /// After this many bytes of operations, the next one begins a new line. Collectors of logs split or
 /// drop long lines.
-const OPERATIONS_BYTES_MAX: usize = 32 << 10;
+pub const OPERATIONS_BYTES_MAX: usize = 32 << 10;
 
 /// With a fixed number of digits, times can be compared as text.
 const TIME: DateTimePrinter = DateTimePrinter::new().precision(Some(6));

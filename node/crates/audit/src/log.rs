@@ -27,7 +27,7 @@ use crate::subjects;
 
 /// Lines that wait for the writer, which may hold as many again. From half of it on, calls that need a
 /// line are refused, so that the results of the others still fit.
-const QUEUE_BYTES_MAX: usize = 16 << 20;
+pub const QUEUE_BYTES_MAX: usize = 16 << 20;
 
 /// The writer collects lines for this long, unless a call waits for one. A wake-up for each line would
 /// cost more than the line. A process that is killed loses the lines of this time.
@@ -40,7 +40,7 @@ const WRITE_BYTES_MAX: usize = 128 << 10;
 const KEPT_BYTES: usize = 1 << 20;
 
 /// How long a call, the start and the stop wait for the disk. Most clients give up after five seconds.
-const DISK_WAIT_MAX: Duration = Duration::from_secs(3);
+pub const DISK_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The pause after a write has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

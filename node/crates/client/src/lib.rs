@@ -40,6 +40,9 @@ pub use page::{Page, get, metrics};
 use security::Protocol;
 pub use security::Security;
 
+// For `quorate reference limits`.
+pub use page::PAGE_BYTES_MAX;
+
 /// HTTP/2 flow-control window of a stream: enough for a page of ten thousand values.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// HTTP/2 flow-control window of a connection, shared by its streams.

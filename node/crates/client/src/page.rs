@@ -15,7 +15,7 @@ use crate::Security;
 
 /// A longer response is cut off. The largest page of a member, `/metrics`, has a few hundred
 /// kilobytes.
-const PAGE_BYTES_MAX: u64 = 16 << 20;
+pub const PAGE_BYTES_MAX: u64 = 16 << 20;
 
 /// An HTTP response.
 #[derive(Debug)]

@@ -63,3 +63,8 @@ pub use block::Block;
 pub use connection::Connection;
 pub use frame::PREFACE;
 pub use types::{Close, Code, Config, Event, Keepalive, Limit, PingPolicy, Stream};
+
+// For `quorate reference limits`.
+pub use ping::STRIKES_MAX;
+pub use request::BLOCK_TO_LIST_RATIO_MAX;
+pub use send::OUTPUT_DATA_BYTES_MAX;

@@ -18,7 +18,7 @@ use crate::output::Output;
 use crate::{Keepalive, PingPolicy};
 
 /// Pings that may be too early. The next one closes the connection.
-const STRIKES_MAX: u8 = 2;
+pub const STRIKES_MAX: u8 = 2;
 
 /// The least time between pings on a connection without streams.
 const INTERVAL_WITHOUT_STREAM: Duration = Duration::from_secs(2 * 60 * 60);

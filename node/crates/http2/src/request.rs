@@ -17,7 +17,7 @@ use crate::{Block, Close, Code, Connection, Event, Limit, Stream};
 /// The frames of one header block may be this many times the limit of the header list, so that a
 /// list that is somewhat too large still gets a response. Beyond it the connection is closed: the
 /// block cannot be skipped, because it changes the dynamic table.
-const BLOCK_TO_LIST_RATIO_MAX: usize = 2;
+pub const BLOCK_TO_LIST_RATIO_MAX: usize = 2;
 
 impl Connection {
     /// Names and values of the last [`Event::Request`], until the next call of `receive` or `shrink`.

@@ -28,7 +28,7 @@ use crate::{Block, Code, Connection, Stream};
 
 /// Data enters the output up to this size, and then waits in its stream. It is enough for an
 /// efficient write, and is what a small response can have to wait for behind large ones.
-pub(crate) const OUTPUT_DATA_BYTES_MAX: usize = 256 * 1024;
+pub const OUTPUT_DATA_BYTES_MAX: usize = 256 * 1024;
 
 impl Connection {
     /// Sends response headers, or trailers after all data that is queued. Trailers need `end`.

@@ -99,3 +99,9 @@ pub use request::{has_revision_filters, is_key_order, range_request};
 pub use revision::{RecordKey, RecordKeyBytes, Revision};
 pub use store::Mvcc;
 pub use write::{Changes, Deleted, MvccWriter, Put, WriteTxn};
+
+// For `quorate reference limits`.
+pub use watch::group::OVERHEAD_BYTES;
+pub use watch::queue::{QUEUE_BYTES_MAX, RESPONSES_MAX, RESPONSES_PER_WATCHER};
+pub use watch::split::WITH_PRIORS_BYTES_MAX;
+pub use watch::sync::{BATCH_BYTES_MAX, BATCH_REVISIONS_MAX};

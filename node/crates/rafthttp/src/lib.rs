@@ -111,3 +111,8 @@ pub use traits::{
 };
 pub use transport::{Handle, LinkView, PeerView, Transport};
 pub use version::Version;
+
+// For `quorate reference limits`.
+pub use listener::HEADERS_MAX;
+pub use member_api::REQUEST_BYTES_MAX;
+pub use message_size::{ENTRIES_MAX, METADATA_BYTES_MAX};

@@ -25,7 +25,7 @@ use crate::server::Server;
 use crate::shared_socket::{SharedSocket, WeakSocket};
 
 /// Header lines of a request; more get the status 431. etcd sends about ten, and proxies add theirs.
-const HEADERS_MAX: usize = 1024;
+pub const HEADERS_MAX: usize = 1024;
 
 /// The first byte and the handshake of a TLS connection; each has a timeout of 10 s in `tls`.
 const TLS_OPEN_TIME_MAX: Duration = Duration::from_secs(20);

@@ -20,7 +20,7 @@ use crate::traits::{BoxFuture, HashKv, PeerApi, Refusal};
 use crate::version::{CLUSTER_ID_MISMATCH, header};
 
 /// The body of a request about leases or hashes. etcd: 64 KiB for leases, no limit for hashes.
-const REQUEST_BYTES_MAX: usize = 64 << 10;
+pub const REQUEST_BYTES_MAX: usize = 64 << 10;
 
 type JsonHandler = fn(&dyn PeerApi, Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>>;
 

@@ -12,11 +12,11 @@ use crate::codec::{Error, within};
 
 /// Entries in one message. A leader puts at most 1 MiB of entries into a message, and a follower at
 /// most 1 MiB of proposals, each with several bytes. A message with more is rejected.
-pub(crate) const ENTRIES_MAX: u64 = 1 << 20;
+pub const ENTRIES_MAX: u64 = 1 << 20;
 
 /// The metadata of a snapshot, which lists the members: twenty bytes for each. A larger one is
 /// rejected.
-const METADATA_BYTES_MAX: usize = 64 << 10;
+pub const METADATA_BYTES_MAX: usize = 64 << 10;
 
 /// The memory of an entry without its data. A growing list has up to twice the necessary capacity.
 const ENTRY_BYTES: usize = 2 * size_of::<Entry>();

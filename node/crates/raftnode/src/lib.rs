@@ -110,7 +110,7 @@ pub(crate) const INFLIGHT_MESSAGES_MAX: usize = 256;
 /// Uncommitted bytes in the log of a leader. Beyond this limit, proposals are dropped with
 /// [`DropReason::TooManyUncommitted`]. etcd has no such limit; this one is about what a fast disk
 /// writes in a second.
-pub(crate) const UNCOMMITTED_BYTES_MAX: u64 = 256 << 20;
+pub const UNCOMMITTED_BYTES_MAX: u64 = 256 << 20;
 
 /// Unapplied bytes in the log of a leader. Beyond this limit, proposals are dropped with
 /// [`DropReason::TooManyUnapplied`]: the applier has stopped, or is much slower than the log.

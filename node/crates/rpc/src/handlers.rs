@@ -11,7 +11,7 @@ pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod maintenance;
-mod mutex;
+pub(crate) mod mutex;
 mod reader;
 mod unconfirmed;
 pub(crate) mod usage;

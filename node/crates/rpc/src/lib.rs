@@ -42,3 +42,33 @@ pub use config::{Config, ProcessLimits, Serves, ShownSettings};
 pub use limits::memory::response_bytes_max_of;
 pub use shared::Shared;
 pub use transport::serve::serve;
+
+// For `quorate reference limits`.
+pub use call::audited::CHANGE_BYTES;
+pub use config::GRPC_OVERHEAD_BYTES;
+pub use handlers::cluster::PEER_URLS_MAX;
+pub use handlers::mutex::ENQUEUE_TIMEOUTS;
+pub use limits::arrival::{ARRIVAL_MIN, REQUEST_ARRIVAL_MAX};
+pub use limits::backlog::UNSENT_BYTES_MAX;
+pub use limits::connections::{
+    HEADERS_BYTES_MAX, METRICS_CONNECTIONS_MAX, RESERVED_FILES, TURNS_MAX,
+};
+pub use limits::footprint::{
+    CALL_BYTES, CONNECTION_BYTES, GUARANTEED_BYTES, HEAVY_SHARE, HTTP_CALL_BYTES, HTTP1_BYTES,
+    STREAMING_BYTES, TLS_BYTES,
+};
+pub use limits::memory::locks::{LOCK_CALL_BYTES, LOCKS_SHARE};
+pub use limits::memory::{
+    CLIENTS_SHARE, CONNECTIONS_SHARE, EVENTS_SHARE, GRPC_MESSAGE_BYTES_MAX, RESPONSE_SHARE,
+    SMALL_BYTES_MAX, WATCHERS_SHARE,
+};
+pub use limits::unread::RECEIPT_MIN;
+pub use shared::CANCELLED_CHANGES_MAX;
+pub use shared::locks::LOCK_WRITES_MAX;
+pub use transport::gateway::split::{JSON_DEPTH_MAX, JSON_VALUES_PER_OPERATION};
+pub use transport::grpc::gunzip::GZIP_MEMBERS_MAX;
+pub use transport::serve::{HTTP1_BUFFER_BYTES_MAX, HTTP1_HEADERS_MAX, HTTP1_HEADERS_TIME_MAX};
+pub use transport::session::{
+    CONNECTION_WINDOW_BYTES, HEADER_LIST_BYTES_MAX, STREAM_WINDOW_BYTES, STREAMS_DEFAULT,
+    TURN_READ_BYTES_MAX,
+};

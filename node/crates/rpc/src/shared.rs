@@ -25,7 +25,7 @@ use crate::shared::locks::Locks;
 
 /// Changes that run on for the audit log after their clients have cancelled them. A large one counts as
 /// several. The lines of further ones have the effect `unknown`.
-const CANCELLED_CHANGES_MAX: usize = 10_000;
+pub const CANCELLED_CHANGES_MAX: usize = 10_000;
 
 /// The parts of the client port that a member has once. Each of its contexts must get the same value.
 pub struct Shared {

@@ -54,3 +54,9 @@ pub use member::{Member, from_mvcc};
 pub use platform::{ColdRead, give_way, without_disk};
 pub use quorum::TEST_DISKS_METADATA;
 pub use rafthttp::logging_slow_transfer;
+
+// For `quorate reference limits`.
+pub use loops::raft_client::WAITERS_MAX;
+pub use loops::received_databases::{BYTES_RECOMMENDED_MAX, DATABASE_QUOTAS_MAX, FREE_BYTES_MIN};
+pub use member::access::PASSWORDS_WAITING_MAX;
+pub use state::progress::UNAPPLIED_MAX;

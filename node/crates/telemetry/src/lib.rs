@@ -10,3 +10,7 @@
 
 pub mod profile;
 pub mod trace;
+
+// For `quorate reference limits`.
+pub use profile::{PROFILE_DURATION_MAX, PROFILE_MEMORY_BYTES_MIN, PROFILE_PEAK_BYTES};
+pub use trace::{EXPORT_TIMEOUT, QUEUED_SPANS_MAX, SPAN_TEXT_BYTES_MAX, SPANS_FLUSH_TIMEOUT};

@@ -13,6 +13,7 @@ mod export;
 mod recording;
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use http::HeaderMap;
 
@@ -21,7 +22,16 @@ pub use self::recording::{Exporter, start};
 
 /// Longer keys and texts are cut off in a span. This bounds the memory of the queue, and keeps a
 /// batch below the 4 MiB that a collector accepts by default.
-const SPAN_TEXT_BYTES_MAX: usize = 512;
+pub const SPAN_TEXT_BYTES_MAX: usize = 512;
+
+/// Spans that wait for their export; further ones are dropped. The number is that of etcd.
+pub const QUEUED_SPANS_MAX: usize = 2048;
+
+/// The time for one batch, including the connection and retries. After it the batch is dropped.
+pub const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a stopping member waits for the collector to accept the last spans.
+pub const SPANS_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 static SENT: AtomicU64 = AtomicU64::new(0);
 static DROPPED: AtomicU64 = AtomicU64::new(0);

@@ -26,7 +26,7 @@ use crate::trusted;
 use crate::verify::ClientVerifier;
 
 /// How long a handshake may take (etcd `tlsHandshakeTimeout`).
-pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The protocols that are offered in the handshake (ALPN).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

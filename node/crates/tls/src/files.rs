@@ -31,7 +31,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// A handshake waits this long for the check of the files. After that it uses the previous ones, and
 /// further handshakes do not wait until a check has ended.
-const FILES_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+pub const FILES_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Without previous files a connection waits longer, and then fails.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(10);

@@ -17,7 +17,7 @@ use crate::endpoint::Endpoint;
 
 /// Unfinished handshakes of one port. Each needs up to about 40 KiB and a file descriptor. A client
 /// that needs 100 ms is displaced only if its own address opens more than 10,000 connections per second.
-pub(crate) const HANDSHAKES_MAX: usize = 1024;
+pub const HANDSHAKES_MAX: usize = 1024;
 
 static SOCKETS_MAX: AtomicUsize = AtomicUsize::new(HANDSHAKES_MAX);
 

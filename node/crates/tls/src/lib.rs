@@ -50,3 +50,8 @@ pub use self_signed::self_signed;
 pub use settings::{AllowedNames, CipherSuites, KeyPairFiles, Settings, Version, Versions};
 pub use socket::{Remote, Socket};
 pub use stream::{PeerCertificate, Stream};
+
+// For `quorate reference limits`.
+pub use acceptor::HANDSHAKE_TIMEOUT;
+pub use files::FILES_CHECK_TIMEOUT;
+pub use handshakes::HANDSHAKES_MAX;

@@ -15,11 +15,11 @@ use crate::{policies, time};
 /// How many issuers one search considers, and so the most signatures that it verifies. Go has the same
 /// limit, but can use it up in a loop of cross-signed authorities, which this search leaves. Beyond
 /// it, the certificate is rejected.
-const ISSUERS_MAX: usize = 100;
+pub const ISSUERS_MAX: usize = 100;
 
 /// Comparisons of a name with a constraint in one search; some milliseconds. Beyond it, the certificate
 /// is rejected.
-const COMPARISONS_MAX: usize = 1_000_000;
+pub const COMPARISONS_MAX: usize = 1_000_000;
 
 const ANY_PURPOSE: &[u8] = &[0x55, 29, 37, 0];
 

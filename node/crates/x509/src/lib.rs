@@ -39,6 +39,9 @@ pub use pem::{Block, Pem};
 pub use private_key::PrivateKey;
 pub use public_key::{Algorithm, Hash, PublicKey, RSA_BITS};
 
+// For `quorate reference limits`.
+pub use chain::{COMPARISONS_MAX, ISSUERS_MAX};
+
 /// Data that cannot be used. The text never contains a part of a private key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]

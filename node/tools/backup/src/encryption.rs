@@ -26,7 +26,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 const TAG_BYTES: usize = 16;
 
 /// A shorter key is probably a password, which HKDF does not protect against guessing.
-const KEY_BYTES_MIN: usize = 32;
+pub(crate) const KEY_BYTES_MIN: usize = 32;
 
 /// The user's key.
 pub(crate) struct Key(Vec<u8>);

@@ -26,7 +26,7 @@ mod clients;
 mod history;
 mod json;
 mod new_member;
-mod observe;
+pub(crate) mod observe;
 mod peers;
 mod summary;
 mod text;

@@ -16,6 +16,11 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 
 pub use crate::mirror::{NewMember, Place, ReadMember};
 
+// For `quorate reference limits`.
+pub use check::observe::LISTED_URLS_MAX;
+pub use output::{CELL_CHARACTERS_MAX, LINE_CHARACTERS_MAX};
+pub use verify::members::{MEMBERS_MAX, URLS_MAX};
+
 /// Reads the command line of another member, without its program. The parser of the member's flags
 /// is in the program, which therefore passes this function.
 pub type Review = fn(&[String]) -> migration::Flags;

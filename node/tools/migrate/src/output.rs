@@ -7,8 +7,8 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 /// Text from the cluster is cut off after this many characters in a cell of the table, and in a line.
-const CELL_CHARACTERS_MAX: usize = 100;
-const LINE_CHARACTERS_MAX: usize = 2000;
+pub const CELL_CHARACTERS_MAX: usize = 100;
+pub const LINE_CHARACTERS_MAX: usize = 2000;
 
 /// Writes a report to standard output, whose reader may have ended.
 pub(crate) fn print(report: &str) -> Result<()> {

@@ -4,7 +4,7 @@
 //!   member list ─▶ an endpoint for each member ─▶ migration::agreement ─▶ report: text or JSON
 //! ```
 
-mod members;
+pub(crate) mod members;
 mod report;
 
 use std::process::ExitCode;

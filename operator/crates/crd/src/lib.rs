@@ -91,6 +91,9 @@ pub use values::{DurationText, Error, MemberIdText, QuantityText, RetentionText}
 
 pub use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
+// For `quorate-operator reference limits`.
+pub use tls::LIFETIME_MAX_DAYS;
+
 pub const GROUP: &str = "quorate.dev";
 
 pub const VERSION: &str = "v1alpha1";
@@ -116,8 +119,8 @@ pub const RECOVER_FROM_ANNOTATION: &str = "quorate.dev/recover-from";
 
 /// Characters in a cluster's name. The names of its Services, Pods and volumes, which add `data-`
 /// and `-` with a growing number, must not exceed the 63 characters of a DNS label.
-pub(crate) const CLUSTER_NAME_MAX: u32 = 40;
+pub const CLUSTER_NAME_MAX: u32 = 40;
 
 /// With more than seven members every write waits for more machines, and the additional failures
 /// that the cluster tolerates are unlikely.
-pub(crate) const REPLICAS_MAX: i32 = 7;
+pub const REPLICAS_MAX: i32 = 7;

@@ -14,7 +14,7 @@ pub const CLIENTS_RESTARTED_ANNOTATION: &str = "quorate.dev/clients-restarted-at
 const DAY_S: u64 = 24 * 3600;
 
 /// 200 years. The authority is valid 40 times as long, and certificates end with the year 9999.
-const LIFETIME_MAX_DAYS: u64 = 73_000;
+pub const LIFETIME_MAX_DAYS: u64 = 73_000;
 
 /// The lifetime of certificates: a number of days such as `90d`, or a duration such as `2160h`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,6 +7,9 @@ use bytes::Bytes;
 
 use super::interval::{End, IntervalTree};
 
+/// An estimate for a watcher and its entries in the maps of the hub.
+pub const OVERHEAD_BYTES: usize = 512;
+
 /// Identifies a watcher of the store; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct WatcherKey(pub(super) u64);
@@ -51,8 +54,6 @@ impl Watched {
 
     /// The memory of a watcher of these keys.
     pub(super) fn watcher_bytes(&self) -> usize {
-        /// An estimate for the watcher and its entries in the maps of the hub.
-        const OVERHEAD_BYTES: usize = 512;
         OVERHEAD_BYTES
             + match self {
                 Self::Key(key) => key.len(),

@@ -32,16 +32,16 @@ mod denied;
 mod direct;
 mod event;
 mod flush;
-mod group;
+pub(crate) mod group;
 mod hub;
 mod interval;
 mod permit;
 mod prior;
 mod progress;
-mod queue;
+pub(crate) mod queue;
 mod shed;
-mod split;
-mod sync;
+pub(crate) mod split;
+pub(crate) mod sync;
 mod wire;
 
 #[cfg(test)]

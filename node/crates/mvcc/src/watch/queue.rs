@@ -24,13 +24,13 @@ use super::event::{Event, PriorRecords, Response};
 
 /// Maximum number of responses. If a client does not read fast enough to stay below it, its
 /// watchers become unsynced and catch up from the store.
-const RESPONSES_MAX: usize = 1024;
+pub const RESPONSES_MAX: usize = 1024;
 /// A stream with many watchers may queue this many responses for each instead, so that one change
 /// of a key that all of them watch does not make them unsynced.
-const RESPONSES_PER_WATCHER: usize = 2;
+pub const RESPONSES_PER_WATCHER: usize = 2;
 /// Maximum bytes of events. Streams share events, but a slow stream may be the last one to hold
 /// them. An empty queue accepts a single larger response.
-static QUEUE_BYTES_MAX: Limit = Limit::new("mvcc::QUEUE_BYTES_MAX", 2 << 20);
+pub static QUEUE_BYTES_MAX: Limit = Limit::new("mvcc::QUEUE_BYTES_MAX", 2 << 20);
 /// An empty queue keeps room for this many responses, which is part of the fixed cost of a stream.
 const KEPT_RESPONSES: usize = 32;
 /// References to events are counted in steps of this number, so that few pushes change the budget.

@@ -12,7 +12,7 @@ use crate::Mvcc;
 
 /// Bytes of a response with previous pairs, which the size of a batch does not include: a thousand
 /// small deletions may have a gigabyte of them. A part ends with a revision, which may exceed this.
-const WITH_PRIORS_BYTES_MAX: usize = 4 << 20;
+pub const WITH_PRIORS_BYTES_MAX: usize = 4 << 20;
 
 impl Response {
     /// Returns the later revisions of a response whose previous pairs make it too large.

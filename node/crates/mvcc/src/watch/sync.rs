@@ -29,10 +29,10 @@ const WATCHERS_MAX: usize = 512;
 /// Unsynced watchers examined to find them: some may be blocked by their queues.
 const CANDIDATES_MAX: usize = 4 * WATCHERS_MAX;
 /// Revisions in the batch of one watcher, as in etcd.
-static BATCH_REVISIONS_MAX: Limit = Limit::new("mvcc::BATCH_REVISIONS_MAX", 1000);
+pub static BATCH_REVISIONS_MAX: Limit = Limit::new("mvcc::BATCH_REVISIONS_MAX", 1000);
 /// Bytes in the batch of one watcher. A batch ends with a revision, so one transaction may exceed
 /// it.
-static BATCH_BYTES_MAX: Limit = Limit::new("mvcc::BATCH_BYTES_MAX", 1 << 20);
+pub static BATCH_BYTES_MAX: Limit = Limit::new("mvcc::BATCH_BYTES_MAX", 1 << 20);
 /// Memory of all events in one step.
 const STEP_BYTES_MAX: usize = 8 << 20;
 /// One step may use this share of the limit for all events, if that is less.

@@ -18,7 +18,7 @@ use crate::call::handled::Handled;
 use crate::status::Status;
 
 /// A cancelled change counts once more for each part of its request of this size, since it keeps it.
-const CHANGE_BYTES: usize = 4 << 10;
+pub const CHANGE_BYTES: usize = 4 << 10;
 
 /// A call while the audit log is on. If it is dropped before its end, the client has cancelled it.
 pub(crate) struct AuditedCall {

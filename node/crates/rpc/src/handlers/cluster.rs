@@ -14,7 +14,7 @@ use crate::limits::{Limit, LimitCounts};
 use crate::status::Status;
 
 /// Peer URLs in one request. Real members have one or two.
-const PEER_URLS_MAX: usize = 1024;
+pub const PEER_URLS_MAX: usize = 1024;
 
 /// `Cluster.MemberAdd`
 pub(crate) async fn add(

@@ -59,7 +59,7 @@ const DEFAULT_TTL_SECONDS: i64 = 60;
 
 /// A call fails if it could not create its key within this many request timeouts, so that its client
 /// can try another member. The first one passes if the raft leader fails with the proposal.
-const ENQUEUE_TIMEOUTS: u32 = 2;
+pub const ENQUEUE_TIMEOUTS: u32 = 2;
 
 /// How long an error is delayed for the deletion of the key. It is shorter than the time for which a
 /// stopping member waits for its calls.

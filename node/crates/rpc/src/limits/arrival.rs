@@ -15,11 +15,11 @@ use crate::status::Status;
 /// A unary request must arrive within this time, or it fails with `DeadlineExceeded`. Unfinished
 /// requests take memory, and a client that has lost interest would never end them. A request of the
 /// default size limit needs 25 KB/s.
-pub(crate) const REQUEST_ARRIVAL_MAX: Duration = Duration::from_secs(60);
+pub const REQUEST_ARRIVAL_MAX: Duration = Duration::from_secs(60);
 
 /// A client has at least this time to send a unary request, even if others need the memory that it
 /// holds.
-const ARRIVAL_MIN: Duration = Duration::from_secs(5);
+pub const ARRIVAL_MIN: Duration = Duration::from_secs(5);
 
 /// How long the rest of a rejected request is read and dropped.
 pub(crate) const REFUSED_READ: Duration = Duration::from_secs(10);

@@ -6,7 +6,7 @@ use tokio::sync::{Mutex, MutexGuard, Notify};
 
 /// While memory is short, a stream or a connection with more unsent bytes waits for its client. A
 /// client that reads its streams has hardly any.
-pub(crate) const UNSENT_BYTES_MAX: usize = 64 * 1024;
+pub const UNSENT_BYTES_MAX: usize = 64 * 1024;
 
 /// The unsent bytes of one stream, or of all streams of a connection.
 #[derive(Debug, Default)]

@@ -32,14 +32,14 @@ use crate::status::Status;
 /// A request with larger headers is rejected. They stay in memory until the call ends, so grpc-go's
 /// default of 16 MiB would allow a client to use up the memory. The largest header of a real client
 /// is a token of some KiB.
-const HEADERS_BYTES_MAX: usize = 32 * 1024;
+pub const HEADERS_BYTES_MAX: usize = 32 * 1024;
 
 /// File descriptors for the member's own files and the connections that it opens; the number is etcd's.
-const RESERVED_FILES: usize = 150;
+pub const RESERVED_FILES: usize = 150;
 
 /// Connections to `--listen-metrics-urls` may use some of the reserve, because an administrator
 /// needs them most when clients have used up theirs.
-const METRICS_CONNECTIONS_MAX: usize = 16;
+pub const METRICS_CONNECTIONS_MAX: usize = 16;
 
 /// The pause between two attempts to find room.
 const ROOM_POLL: Duration = Duration::from_millis(25);
@@ -52,7 +52,7 @@ const CLOSED_SHARE: usize = 16;
 
 /// This many of the newest connections take turns, and at most a quarter of all. With [`ROOM_POLL`],
 /// it limits the handshakes of clients that connect again at once to some hundred a second.
-const TURNS_MAX: usize = 32;
+pub const TURNS_MAX: usize = 32;
 
 /// The time for which such a connection stays open without a stream: enough for a handshake, a login
 /// and some calls.

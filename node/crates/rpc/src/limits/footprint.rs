@@ -22,22 +22,22 @@ use crate::limits::{Limit, LimitCounts};
 use crate::status::Status;
 
 /// An open connection: its task, its socket and its tables.
-pub(crate) const CONNECTION_BYTES: usize = 8 * 1024;
+pub const CONNECTION_BYTES: usize = 8 * 1024;
 
 /// TLS adds this to a connection: its keys, and a buffer for one record.
-pub(crate) const TLS_BYTES: usize = 24 * 1024;
+pub const TLS_BYTES: usize = 24 * 1024;
 
 /// HTTP/1 adds this to a connection: its buffers, and its one call.
-pub(crate) const HTTP1_BYTES: usize = 32 * 1024;
+pub const HTTP1_BYTES: usize = 32 * 1024;
 
 /// A call of HTTP/2, or its small response until the client has received it.
-pub(crate) const CALL_BYTES: usize = 5 * 1024;
+pub const CALL_BYTES: usize = 5 * 1024;
 
 /// A stream adds this for its task and its queues; so do the larger handlers of other services than KV.
-pub(crate) const STREAMING_BYTES: usize = 6 * 1024;
+pub const STREAMING_BYTES: usize = 6 * 1024;
 
 /// A call of HTTP/2 that is not gRPC adds this, whether it streams or not.
-pub(crate) const HTTP_CALL_BYTES: usize = 14 * 1024;
+pub const HTTP_CALL_BYTES: usize = 14 * 1024;
 
 /// Headers up to this size are part of the cost of a call.
 const USUAL_HEADERS_BYTES: usize = 1024;
@@ -46,10 +46,10 @@ const USUAL_HEADERS_BYTES: usize = 1024;
 const HEADER_COPIES: usize = 3;
 
 /// A connection with more than this share of the limit is heavy.
-const HEAVY_SHARE: usize = 64;
+pub const HEAVY_SHARE: usize = 64;
 
 /// A connection with at most this much may always start a call, so that no client is locked out.
-const GUARANTEED_BYTES: usize = 64 * 1024;
+pub const GUARANTEED_BYTES: usize = 64 * 1024;
 
 /// The memory of all connections of a member, and its limit.
 #[derive(Debug)]

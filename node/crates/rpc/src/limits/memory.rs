@@ -10,7 +10,7 @@
 //! waits, the connections of clients that have not received their responses for long are closed
 //! ([`Unread`]).
 
-mod locks;
+pub(crate) mod locks;
 mod waiting;
 
 use std::cell::{Cell, RefCell};
@@ -34,31 +34,31 @@ use crate::limits::unread::Unread;
 use crate::status::{Status, TRY_AGAIN};
 
 /// Smaller unary requests and responses are not counted.
-pub(crate) const SMALL_BYTES_MAX: usize = 4096;
+pub const SMALL_BYTES_MAX: usize = 4096;
 
 /// The memory of the process, if it is not known.
 const PROCESS_BYTES_DEFAULT: usize = 2 << 30;
 
 /// Clients may hold this share of the memory. The store, its cache and the log need the rest, and a
 /// result exists twice while it is encoded.
-const CLIENTS_SHARE: usize = 4;
+pub const CLIENTS_SHARE: usize = 4;
 
 /// Watchers may have this share of the memory. They last, so they are not counted with the rest: many
 /// of them must not prevent large requests.
-const WATCHERS_SHARE: usize = 4;
+pub const WATCHERS_SHARE: usize = 4;
 
 /// Connections and calls may have this share of the memory (the module `footprint`).
-const CONNECTIONS_SHARE: usize = 4;
+pub const CONNECTIONS_SHARE: usize = 4;
 
 /// Events that wait for their watch streams may have this share of the memory. The member reads the
 /// others from the database when their streams can send them.
-const EVENTS_SHARE: usize = 16;
+pub const EVENTS_SHARE: usize = 16;
 
 /// A single response may have this share of the memory.
-const RESPONSE_SHARE: usize = 8;
+pub const RESPONSE_SHARE: usize = 8;
 
 /// gRPC's own limit of a message, which is also etcd's.
-const GRPC_MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
+pub const GRPC_MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Reads count their results in steps of this size.
 const READ_STEP_BYTES: usize = 64 * 1024;

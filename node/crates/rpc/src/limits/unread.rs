@@ -18,7 +18,7 @@ use crate::limits::connections::Activity;
 
 /// A client has at least this time to receive a response, however much memory others need. Within it
 /// a client with 10 MB/s receives 300 MB.
-const RECEIPT_MIN: Duration = Duration::from_secs(30);
+pub const RECEIPT_MIN: Duration = Duration::from_secs(30);
 
 /// The unread responses of all clients of a member.
 #[derive(Debug, Default)]

@@ -18,7 +18,7 @@ use self::queues::Queues;
 
 /// Keys of contenders that this member creates or deletes at a time; further calls wait. Thousands of
 /// calls can arrive or be abandoned at once, and the writes of other clients would queue behind theirs.
-const LOCK_WRITES_MAX: usize = 128;
+pub const LOCK_WRITES_MAX: usize = 128;
 
 /// What the calls of `Lock` and `Campaign` share on one member.
 pub(crate) struct Locks {

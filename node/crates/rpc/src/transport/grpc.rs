@@ -8,7 +8,7 @@
 //!
 //! The texts of framing errors are grpc-go's, as clients get them from etcd.
 
-mod gunzip;
+pub(crate) mod gunzip;
 pub(crate) mod headers;
 mod messages;
 pub(crate) mod response;

@@ -45,15 +45,15 @@ const TURN_GOAWAY: Duration = Duration::from_millis(10);
 
 /// An HTTP/1 connection is closed if the headers of its next request take longer, as in etcd. This
 /// includes the pause between requests, so it is well above the intervals of clients that poll.
-const HTTP1_HEADERS_TIME_MAX: Duration = Duration::from_secs(300);
+pub const HTTP1_HEADERS_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// The read buffer of an HTTP/1 connection, which an idle one keeps. Larger headers get the status 431
 /// without a cause, so this too is well above the limit of `Connections::check_headers`.
-const HTTP1_BUFFER_BYTES_MAX: usize = 128 * 1024;
+pub const HTTP1_BUFFER_BYTES_MAX: usize = 128 * 1024;
 
 /// The header lines of an HTTP/1 request; more get the status 431 without a cause. So many exceed the
 /// limit of `Connections::check_headers` anyway.
-const HTTP1_HEADERS_MAX: usize = 1024;
+pub const HTTP1_HEADERS_MAX: usize = 1024;
 
 /// The pause after a failed accept, for example when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

@@ -26,23 +26,23 @@ use crate::transport::router::{self, Accepted};
 
 /// The HTTP/2 receive window of a stream: what a call that does not read its requests can hold. It
 /// grows for a larger message while that is read.
-const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
+pub const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 
 /// The HTTP/2 receive window of a connection: the request bytes of one client that can be in transit.
 /// grpc-go's window grows up to the same size.
-const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
+pub const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
 /// A larger header list gets the HTTP status 431, which gRPC clients report without a cause. So this
 /// is well above the limit of [`check_headers`](crate::limits::connections::Connections::check_headers), which names it.
-const HEADER_LIST_BYTES_MAX: u32 = 512 * 1024;
+pub const HEADER_LIST_BYTES_MAX: u32 = 512 * 1024;
 
 /// Concurrent calls of a connection if `--max-concurrent-streams` has its default, which means no
 /// limit. Each takes some KiB. A client with more calls starts them when earlier ones end; that is
 /// part of HTTP/2, and clients do it without an error.
-const STREAMS_DEFAULT: u32 = 10_000;
+pub const STREAMS_DEFAULT: u32 = 10_000;
 
 /// A turn stops reading after this many bytes.
-const TURN_READ_BYTES_MAX: usize = 64 * 1024;
+pub const TURN_READ_BYTES_MAX: usize = 64 * 1024;
 
 /// A turn stops writing after this many bytes.
 const TURN_WRITE_BYTES_MAX: usize = 512 * 1024;

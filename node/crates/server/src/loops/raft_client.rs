@@ -41,7 +41,7 @@ const SWEEP_PAUSE_MIN: Duration = Duration::from_millis(100);
 
 /// Waiting requests of one raft client; more are rejected with `too many requests`. The limit of
 /// 5000 unapplied entries is usually reached long before.
-const WAITERS_MAX: usize = 100_000;
+pub const WAITERS_MAX: usize = 100_000;
 
 /// The list of deadlines keeps memory for this many, 24 bytes each, after a burst of requests.
 const DEADLINES_KEPT: usize = 4096;

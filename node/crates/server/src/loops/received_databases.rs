@@ -29,14 +29,14 @@ use crate::config::Config;
 /// The largest received database, as a multiple of the space quota, or of the largest recommended
 /// quota if that is higher. A database exceeds the quota of its member only a little, but members
 /// may have different quotas. A larger one is rejected.
-const DATABASE_QUOTAS_MAX: u64 = 2;
+pub const DATABASE_QUOTAS_MAX: u64 = 2;
 
 /// The largest quota that etcd recommends.
-const BYTES_RECOMMENDED_MAX: u64 = 8 << 30;
+pub const BYTES_RECOMMENDED_MAX: u64 = 8 << 30;
 
 /// Free bytes that a received database leaves on the disk: the next segment of the log. At this
 /// limit the database is rejected, and the member continues to write its log.
-const FREE_BYTES_MIN: u64 = 64 << 20;
+pub const FREE_BYTES_MIN: u64 = 64 << 20;
 
 /// The free space is checked each time that this number of bytes has been received.
 const FREE_CHECK_BYTES: u64 = 16 << 20;

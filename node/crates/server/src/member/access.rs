@@ -23,7 +23,7 @@ const TOKEN_LETTERS: usize = 16;
 
 /// Password hashes that may wait for a thread; more logins are rejected with `too many requests`.
 /// At the default cost this many take half a minute on two cores.
-const PASSWORDS_WAITING_MAX: usize = 1000;
+pub const PASSWORDS_WAITING_MAX: usize = 1000;
 
 /// Tokens whose verification is remembered; all are verified again when there are more. Each takes up
 /// to a few kilobytes.

@@ -17,7 +17,7 @@ use crate::state::confirmation::Confirmation;
 
 /// Committed entries that are not applied yet. With more of them, new proposals are rejected (etcd
 /// `maxGapBetweenApplyAndCommitIndex`).
-pub(crate) static UNAPPLIED_MAX: Limit = Limit::new("server::UNAPPLIED_MAX", 5000);
+pub static UNAPPLIED_MAX: Limit = Limit::new("server::UNAPPLIED_MAX", 5000);
 
 /// The same limit in bytes. A leader reaches its own limit first, except for entries that earlier
 /// leaders appended.

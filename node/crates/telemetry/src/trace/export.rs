@@ -18,22 +18,13 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::{DROPPED, SENT};
-
-/// Spans that wait for their export; further ones are dropped. The number is that of etcd.
-const QUEUED_SPANS_MAX: usize = 2048;
+use super::{DROPPED, EXPORT_TIMEOUT, QUEUED_SPANS_MAX, SENT, SPANS_FLUSH_TIMEOUT};
 
 /// Spans of one request to the collector. A full batch is sent at once.
 const BATCH_SPANS_MAX: usize = 512;
 
 /// How long a batch that is not full waits, and the pause after a failure.
 const BATCH_DELAY: Duration = Duration::from_secs(1);
-
-/// The time for one batch, including the connection and retries. After it the batch is dropped.
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long a stopping member waits for the collector to accept the last spans.
-const SPANS_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// At most one log line about failed exports in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);

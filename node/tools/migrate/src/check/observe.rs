@@ -14,7 +14,7 @@ use crate::Review;
 
 /// Client URLs, and as many peer URLs, that are taken from member lists, which are data from the
 /// network. A member beyond them is reported as unreachable.
-const LISTED_URLS_MAX: usize = 100;
+pub const LISTED_URLS_MAX: usize = 100;
 
 /// What to observe.
 pub(super) struct Target {

@@ -14,8 +14,8 @@ use prost::Message;
 use serde_json::Value;
 
 /// Members of a list, which is data from the network, and URLs of each that are tried.
-const MEMBERS_MAX: usize = 64;
-const URLS_MAX: usize = 4;
+pub const MEMBERS_MAX: usize = 64;
+pub const URLS_MAX: usize = 4;
 
 /// Between two requests for the status of a member that lags.
 const PAUSE: Duration = Duration::from_millis(100);

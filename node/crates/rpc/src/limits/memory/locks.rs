@@ -9,10 +9,10 @@ use crate::limits::{Limit, LimitCounts};
 use crate::status::Status;
 
 /// Calls of locks and elections may have this share of the memory. They last, as watchers do.
-const LOCKS_SHARE: usize = 8;
+pub const LOCKS_SHARE: usize = 8;
 
 /// The memory of a waiting call of `Lock`, `Campaign` or `Observe`, with its HTTP/2 stream.
-const LOCK_CALL_BYTES: usize = 16 * 1024;
+pub const LOCK_CALL_BYTES: usize = 16 * 1024;
 
 /// Such a call holds its name this often: in its request, its key, and both ends of its range.
 const LOCK_NAME_COPIES: usize = 4;

@@ -17,11 +17,11 @@ const JSON_BYTES_FACTOR: usize = 3;
 
 /// Levels of objects and arrays, which the parser visits recursively. The deepest valid transaction
 /// has 97.
-const JSON_DEPTH_MAX: usize = 120;
+pub const JSON_DEPTH_MAX: usize = 120;
 
 /// A request may have this many values for each operation that a transaction may have. A parsed value
 /// takes hundreds of bytes. The largest operation is a range with all its fields.
-const JSON_VALUES_PER_OPERATION: usize = 16;
+pub const JSON_VALUES_PER_OPERATION: usize = 16;
 
 /// The text of one object.
 #[derive(Debug)]

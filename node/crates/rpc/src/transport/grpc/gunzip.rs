@@ -11,7 +11,7 @@ use crate::status::Status;
 /// gzip data is a series of members (RFC 1952, section 2.2). Clients send one, or one for each block
 /// of many KiB. An empty member has 20 bytes and needs a new decoder, so a message full of them would
 /// occupy its thread for a second.
-const GZIP_MEMBERS_MAX: usize = 1024;
+pub const GZIP_MEMBERS_MAX: usize = 1024;
 
 /// Returns the content of all members of `payload`.
 ///
