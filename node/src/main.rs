@@ -12,6 +12,7 @@ mod log;
 mod mirror_member;
 mod ports;
 mod process_limits;
+mod reference;
 mod repair_settings;
 mod review;
 mod run;
@@ -54,6 +55,10 @@ fn dispatch(arguments: &[String]) -> ExitCode {
             Err(error) => command(Err(error), 2),
         },
         Some("manual") => command(help::manual::write(&arguments[1..]), 2),
+        Some("reference") => match reference::text(&arguments[1..]) {
+            Ok(text) => out(&text),
+            Err(error) => usage(&error.to_string()),
+        },
         Some("local") => command(local::main(&arguments[1..]), 2),
         Some("bench") => command(bench::main(&arguments[1..]), 2),
         Some("explain") => command(explain::main(&arguments[1..]), 2),

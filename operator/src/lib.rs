@@ -26,6 +26,7 @@
 //! - `plan`, `ensure`, `execute`: the other steps. None of them uses another.
 //! - `reconcile`: calls the steps in their order.
 //! - `runtime`: the life of the process, and when which cluster is reconciled.
+//! - [`reference`](mod@reference): prints the facts for the generated pages of the manual.
 //!
 //! One of several operators acts, the one that holds the lease. It stops acting before the lease
 //! can expire, and exits. A new process starts from the API objects and the members' responses
@@ -55,6 +56,7 @@ mod metrics;
 mod observe;
 mod plan;
 mod reconcile;
+pub mod reference;
 mod runtime;
 mod status;
 

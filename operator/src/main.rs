@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use quorate_operator::flags::Flags;
-use quorate_operator::{QUORATE_VERSION, check, run};
+use quorate_operator::{QUORATE_VERSION, check, reference, run};
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -22,6 +22,12 @@ fn main() -> ExitCode {
                 ExitCode::FAILURE
             }
         };
+    }
+    if let [word, topic] = words.as_slice()
+        && word == "reference"
+        && let Some(text) = reference::text(topic)
+    {
+        return print(&text);
     }
     let flags = match Flags::read(&words, &|name| std::env::var(name).ok()) {
         Ok(flags) => flags,

@@ -138,7 +138,7 @@ cargo xtask COMMAND
   docs            build the manual as a site with search in target/docs, and check its links (= make docs)
   crds            generate crds/ and the charts' CRDs, values schema and RBAC rules from the operator's types
   bless [CRATE..] record the expected output of tests again, for all crates or the named ones; review the diff;
-                  `bless reference` writes only the pages that docs/reference has from the code, without a build;
+                  `bless reference` writes only the pages that docs/reference has from the code;
                   `bless version` writes the version of Cargo.toml into the charts, Containerfiles and examples
   help            print this text
 

@@ -1,15 +1,12 @@
-//! Generates the reference pages in `docs/reference/`: `cargo xtask bless reference` writes them,
-//! and `tidy` compares them.
+//! Generates the reference pages in `docs/reference/`, which `cargo xtask bless reference` writes.
 //!
-//! The generators read the source, the CRDs and the charts as text, so they need no build of the
-//! workspace. They find an item by its crate and its name, so moving a file changes nothing. Input
-//! that they cannot parse is an error, and so is a name in the list of the public interface
-//! that a page would omit.
+//! The programs print their flags and limits with the hidden command `reference TOPIC`. These pages
+//! need a build, so a test compares them. `tidy` compares the others, which come from the CRDs, the
+//! charts and the list of crates.
 
 mod chart_values;
 mod crds;
 mod flags;
-mod interface;
 mod limits;
 mod markdown;
 mod metrics;
@@ -17,58 +14,73 @@ mod schema;
 mod source;
 
 use std::fs;
+use std::process::Command;
 
-use crate::{Result, edges, paths};
-use interface::Interface;
-use source::Source;
+use crate::{Result, edges, paths, steps};
 
 const FOLDER: &str = "docs/reference";
 
 /// The first line of each generated page.
-pub(crate) const HEADER: &str = "<!-- Written by `cargo xtask bless reference`, compared by `cargo xtask tidy`. Do not edit. -->";
+pub(crate) const HEADER: &str = "<!-- Written by `cargo xtask bless reference`. Do not edit. -->";
+
+/// The name of a page, and its generator.
+type Page = (&'static str, fn() -> Result<String>);
+
+const FROM_FILES: &[Page] = &[
+    ("crds.md", crds::page),
+    ("chart-values.md", chart_values::page),
+    ("crates.md", || Ok(edges::page())),
+];
+
+const FROM_PROGRAMS: &[Page] =
+    &[("flags.md", flags::page), ("metrics.md", metrics::page), ("limits.md", limits::page)];
 
 /// `cargo xtask bless reference`
 pub(crate) fn write() -> Result<()> {
-    fs::create_dir_all(paths::workspace().join(FOLDER))
-        .map_err(|error| format!("cannot create {FOLDER}: {error}"))?;
-    for (file, text) in pages()? {
+    // The build of `make test`: with fewer targets, libraries would be compiled with other features.
+    steps::step("build", &mut steps::cargo(&["build", "--workspace", "--all-targets"]))?;
+    for page in FROM_FILES.iter().chain(FROM_PROGRAMS) {
+        let (file, text) = generate(page)?;
         fs::write(paths::workspace().join(&file), text)
             .map_err(|error| format!("cannot write {file}: {error}"))?;
     }
     Ok(())
 }
 
-/// Returns a problem for each page that is missing or outdated, or the error of a generator.
+/// Compares the pages that need no build.
 pub(crate) fn check() -> Vec<String> {
-    let pages = match pages() {
-        Ok(pages) => pages,
-        Err(problem) => return vec![problem],
-    };
-    pages
-        .into_iter()
-        .filter(|(file, text)| !read(file).is_ok_and(|found| found == *text))
-        .map(|(file, _)| format!("{file} differs from the code; run `cargo xtask bless reference`"))
-        .collect()
+    problems(FROM_FILES)
 }
 
-/// The path and the text of each page.
-fn pages() -> Result<Vec<(String, String)>> {
-    let source = Source::read()?;
-    let interface = Interface::read()?;
-    let pages = [
-        ("flags.md", flags::page(&source, &interface)),
-        ("metrics.md", metrics::page(&source, &interface)),
-        ("crds.md", crds::page(&interface)),
-        ("chart-values.md", chart_values::page(&interface)),
-        ("limits.md", limits::page(&source, &interface)),
-        ("crates.md", Ok(edges::page())),
-    ];
-    let finish = |(name, text): (&str, Result<String>)| {
-        let file = format!("{FOLDER}/{name}");
-        let text = text.map_err(|error| format!("cannot generate {file}: {error}"))?;
-        Ok((file, format!("{HEADER}\n\n{}\n", text.trim_end())))
+/// Returns a problem for each page that is missing or outdated, or whose generator fails.
+fn problems(pages: &[Page]) -> Vec<String> {
+    let problem = |page| match generate(page) {
+        Ok((file, text)) if read(&file).is_ok_and(|found| found == text) => None,
+        Ok((file, _)) => {
+            Some(format!("{file} differs from the code; run `cargo xtask bless reference`"))
+        }
+        Err(problem) => Some(problem),
     };
-    pages.into_iter().map(finish).collect()
+    pages.iter().filter_map(problem).collect()
+}
+
+/// The path and the text of a page.
+fn generate((name, generator): &Page) -> Result<(String, String)> {
+    let file = format!("{FOLDER}/{name}");
+    let text = generator().map_err(|error| format!("cannot generate {file}: {error}"))?;
+    Ok((file, format!("{HEADER}\n\n{}\n", text.trim_end())))
+}
+
+/// The output of `PROGRAM reference TOPIC`, for the program of the same build as xtask.
+fn printed(program: &str, topic: &str) -> Result<String> {
+    let mut folder =
+        std::env::current_exe().map_err(|error| format!("cannot find xtask's path: {error}"))?;
+    folder.pop();
+    // Test programs are one level deeper.
+    if folder.ends_with("deps") {
+        folder.pop();
+    }
+    steps::output(Command::new(folder.join(program)).args(["reference", topic]))
 }
 
 /// Reads a file by its path in the workspace.
@@ -87,4 +99,14 @@ fn list(folder: &str) -> Result<Vec<String>> {
     }
     entries.sort();
     Ok(entries)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pages_have_what_the_programs_print() {
+        assert_eq!(problems(FROM_PROGRAMS), [""; 0]);
+    }
 }

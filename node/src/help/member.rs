@@ -58,14 +58,7 @@ fn entry(flag: &Flag) -> Option<String> {
 }
 
 fn description(flag: &Flag) -> String {
-    let kind = match flag.value_kind() {
-        Kind::Bool => "boolean",
-        Kind::Urls => "URLs",
-        Kind::Int => "integer",
-        Kind::Unsigned => "unsigned",
-        Kind::Duration => "duration",
-        Kind::Text | Kind::Ignored | Kind::Removed(_) | Kind::Renamed | Kind::Gate(_) => "string",
-    };
+    let kind = flag.type_name();
     let mark = if flag.is_own() { ", Quorate only" } else { "" };
     format!("[{kind}{mark}] {}", flag.help)
 }

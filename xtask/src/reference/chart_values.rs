@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use serde_yaml::Value;
 
 use super::crds;
-use super::interface::Interface;
 use super::markdown::{code, prose, table};
-use super::schema::{self, entries, flow, is_within, items, type_name};
+use super::schema::{self, entries, flow, items, type_name};
 use crate::Result;
 use crate::tidy::markdown::anchor;
 
@@ -30,25 +29,24 @@ Of the fields of an object, the table has only those that the chart sets; the li
 struct Chart<'a> {
     schema: &'a Value,
     comments: BTreeMap<String, String>,
-    /// The paths of the fields of the cluster's spec, if the chart accepts these.
-    spec: Vec<String>,
+    /// The schema of the cluster's spec if the chart accepts its fields, else null.
+    spec: Value,
     rows: Vec<[String; 4]>,
-    /// The paths of the objects whose fields have rows, and of the other values.
-    groups: Vec<String>,
-    leaves: Vec<String>,
 }
 
-pub(super) fn page(interface: &Interface) -> Result<String> {
+pub(super) fn page() -> Result<String> {
     let mut text = INTRODUCTION.to_owned();
     // The operator is installed first.
     for folder in super::list("charts")?.iter().rev() {
         let metadata = schema::read(&format!("{folder}/Chart.yaml"))?;
         let name = flow(&metadata["name"]);
         text += &format!("## {name}\n\n{}\n\n", prose(&flow(&metadata["description"])));
-        let mut spec = Vec::new();
+        let mut spec = Value::Null;
         if name == CLUSTER_CHART {
             text += CLUSTER_NOTE;
-            spec.extend(interface.names(&format!("crd {}/v1alpha1 .spec.", crds::CLUSTER)));
+            let definition = schema::read("crds/quoratecluster.yaml")?;
+            let root = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+            spec = root["properties"]["spec"].clone();
         }
         let values = format!("{folder}/values.yaml");
         let schema = schema::read(&format!("{folder}/values.schema.json"))?;
@@ -57,16 +55,10 @@ pub(super) fn page(interface: &Interface) -> Result<String> {
             comments: comments(&super::read(&values)?),
             spec,
             rows: Vec::new(),
-            groups: Vec::new(),
-            leaves: Vec::new(),
         };
         chart
             .add_fields("", &schema, &schema::read(&values)?)
             .map_err(|error| format!("{folder}: {error}"))?;
-        interface.expect_covered(&format!("value {name} ."), |path| {
-            chart.groups.iter().any(|group| group == path)
-                || chart.leaves.iter().any(|leaf| is_within(path, leaf))
-        })?;
         text += &table(["value", "type", "default", "description"], &chart.rows);
     }
     Ok(text)
@@ -76,7 +68,10 @@ impl Chart<'_> {
     fn add_fields(&mut self, prefix: &str, object: &Value, defaults: &Value) -> Result<()> {
         for (name, field) in entries(&object["properties"]) {
             let path = format!("{prefix}{name}");
-            let is_in_spec = self.spec.contains(&path);
+            let is_in_spec = path
+                .split('.')
+                .try_fold(&self.spec, |object, name| object["properties"].get(name))
+                .is_some();
             if is_in_spec && !prefix.is_empty() && defaults.get(name).is_none() {
                 continue;
             }
@@ -88,12 +83,10 @@ impl Chart<'_> {
                 if is_in_spec {
                     let heading = crds::heading(crds::CLUSTER, &format!("spec.{path}"));
                     field_type = format!("[object](crds.md#{})", anchor(&heading));
-                    self.leaves.push(path.clone());
                 }
                 let row = description.map(|text| [code(&path), field_type, String::new(), text]);
                 self.rows.extend(row);
                 self.add_fields(&format!("{path}."), &field, &defaults[name])?;
-                self.groups.push(path);
             } else {
                 let description = description.ok_or_else(|| {
                     format!("{path} has no description; add a comment above it in values.yaml")
@@ -101,7 +94,6 @@ impl Chart<'_> {
                 let default = defaults.get(name).or(field.get("default"));
                 let default = code(&default.map(flow).unwrap_or_default());
                 self.rows.push([code(&path), type_name(&field)?, default, description]);
-                self.leaves.push(path);
             }
         }
         Ok(())

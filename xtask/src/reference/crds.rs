@@ -1,12 +1,11 @@
 //! Generates `crds.md` from the schemas in `crds/`, with one section for each object.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use serde_yaml::Value;
 
-use super::interface::Interface;
 use super::markdown::{code, prose, table};
-use super::schema::{self, element, entries, flow, is_within, items, type_name};
+use super::schema::{self, element, entries, flow, items, type_name};
 use crate::Result;
 use crate::tidy::markdown::anchor;
 
@@ -51,12 +50,9 @@ struct Page<'a> {
     sections: Vec<(&'a Value, String)>,
     /// The objects of the current kind whose sections are not written yet, with their paths.
     pending: VecDeque<(String, &'a Value)>,
-    /// The paths of the current kind that have a row, and those whose fields are described elsewhere.
-    rows: BTreeSet<String>,
-    linked: Vec<String>,
 }
 
-pub(super) fn page(interface: &Interface) -> Result<String> {
+pub(super) fn page() -> Result<String> {
     let files = super::list("crds")?;
     let definitions = files.iter().map(|file| schema::read(file));
     let mut definitions: Vec<Value> = definitions.collect::<Result<_>>()?;
@@ -65,7 +61,6 @@ pub(super) fn page(interface: &Interface) -> Result<String> {
     let mut page = Page::default();
     let mut overview = Vec::new();
     let mut sections = String::new();
-    let mut kinds = BTreeSet::new();
     for definition in &definitions {
         let spec = &definition["spec"];
         let kind = flow(&spec["names"]["kind"]);
@@ -81,12 +76,7 @@ pub(super) fn page(interface: &Interface) -> Result<String> {
             flow(&spec["scope"]),
         ]);
         sections += &page.kind(&kind, &version["schema"]["openAPIV3Schema"])?;
-        interface.expect_covered(&format!("crd {kind}/{version_name} ."), |path| {
-            page.rows.contains(path) || page.linked.iter().any(|parent| is_within(path, parent))
-        })?;
-        kinds.insert(format!("{kind}/{version_name}"));
     }
-    interface.expect_covered("crd ", |kind| kinds.contains(kind))?;
     let overview = table(["kind", "apiVersion", "short name", "scope"], &overview);
     Ok([INTRODUCTION, &overview, &sections].concat())
 }
@@ -98,8 +88,6 @@ pub(super) fn heading(kind: &str, path: &str) -> String {
 
 impl<'a> Page<'a> {
     fn kind(&mut self, kind: &str, root: &'a Value) -> Result<String> {
-        self.rows.clear();
-        self.linked.clear();
         let mut text = format!("## {kind}\n\n{}\n\n", description(kind, root)?);
         text += &self.table(kind, "", root)?;
         while let Some((path, object)) = self.pending.pop_front() {
@@ -125,7 +113,6 @@ impl<'a> Page<'a> {
             let field_type = self.field_type(kind, &path, field)?;
             let description = description(&heading(kind, &path), field)?;
             rows.push([code(name), field_type, default, description]);
-            self.rows.insert(path);
         }
         // The objects of this table come next, before those of its parent.
         self.pending.rotate_left(earlier);
@@ -140,12 +127,10 @@ impl<'a> Page<'a> {
             return type_name(field);
         }
         if let Some([_, name, group]) = KUBERNETES_TYPES.iter().find(|row| path.ends_with(row[0])) {
-            self.linked.push(path.to_owned());
             let anchor = format!("{}-v1-{group}", name.to_lowercase());
             return Ok(format!("{wrappers}[{name}]({KUBERNETES}#{anchor})"));
         }
         if let Some((_, heading)) = self.sections.iter().find(|(known, _)| *known == fields) {
-            self.linked.push(path.to_owned());
             return Ok(format!("{wrappers}[object](#{})", anchor(heading)));
         }
         let heading = heading(kind, path);

@@ -1,98 +1,73 @@
 //! Generates `limits.md` from the template `limits.md.in`, which selects the limits that users can
-//! reach and describes what they then see. Values and reasons come from the code:
+//! reach and describes what they then see.
 //!
-//! | placeholder | is replaced by |
-//! |---|---|
-//! | `{{rpc::HEADERS_BYTES_MAX}}` | the value of a constant, or the default of a field, in the crate with that folder |
-//! | `{{doc rpc::HEADERS_BYTES_MAX}}` | the doc comment of the constant |
-//! | `{{--max-txn-ops}}` | the default of a flag of the member |
-//!
-//! A name that contains "bytes" is a size. The flags and metrics that the template names must exist.
+//! A placeholder is a name that a program prints with `reference limits`, such as
+//! `{{rpc::HEADERS_BYTES_MAX}}`, or a flag of the member, such as `{{--max-txn-ops}}`, which stands
+//! for its default. A name that contains "bytes" is a size.
 
-use super::flags;
-use super::interface::Interface;
-use super::markdown::prose;
-use super::source::Source;
+use std::collections::BTreeMap;
+
+use super::{flags, metrics};
 use crate::Result;
 
 const TEMPLATE: &str = "xtask/src/reference/limits.md.in";
 
-pub(super) fn page(source: &Source, interface: &Interface) -> Result<String> {
+pub(super) fn page() -> Result<String> {
     let template = super::read(TEMPLATE)?;
-    check_names(&template, interface).map_err(|error| format!("{TEMPLATE}: {error}"))?;
+    let values = values()?;
+    check_names(&template, &values, &metrics::page()?)?;
     let mut text = String::new();
     let mut rest = template.as_str();
     while let Some((before, after)) = rest.split_once("{{") {
         let parts = after.split_once("}}");
-        let (placeholder, after) = parts.ok_or_else(|| format!("{TEMPLATE}: `}}}}` is missing"))?;
+        let (name, after) = parts.ok_or_else(|| format!("{TEMPLATE}: `}}}}` is missing"))?;
+        let value = values.get(name).ok_or_else(|| {
+            format!("{TEMPLATE}: no program prints {name}; add it to node/src/reference/limits.rs")
+        })?;
         text += before;
-        text += &expand(source, placeholder).map_err(|error| format!("{TEMPLATE}: {error}"))?;
+        text += &with_unit(name, value)?;
         rest = after;
     }
     Ok(text + rest)
 }
 
-fn check_names(template: &str, interface: &Interface) -> Result<()> {
-    let flags = interface.names("flag quorate ");
-    let metrics = interface.names("metric ");
+/// The values of the placeholders, by their names.
+fn values() -> Result<BTreeMap<String, String>> {
+    let mut values = BTreeMap::new();
+    for program in ["quorate", "quorate-operator", "quorate-backup"] {
+        let printed = super::printed(program, "limits")?;
+        let pairs = printed.lines().filter_map(|line| line.split_once(' '));
+        values.extend(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    }
+    for flag in flags::rows("quorate", "flags")? {
+        values.insert(format!("--{}", flag.get("name")), flag.get("default").to_owned());
+    }
+    Ok(values)
+}
+
+/// The flags and Quorate's metrics that the template names must exist.
+fn check_names(template: &str, values: &BTreeMap<String, String>, metrics: &str) -> Result<()> {
     for span in template.split('`').skip(1).step_by(2) {
         let name = span.split(['{', '=']).next().unwrap_or_default();
-        let is_metric = ["quorate_", "etcd_", "grpc_"].iter().any(|start| name.starts_with(start));
-        if (name.starts_with("--") && !flags.contains(name))
-            || (is_metric && !metrics.contains(name))
+        if (name.starts_with("--") && !values.contains_key(name))
+            || (name.starts_with("quorate_") && !metrics.contains(&format!("`{name}`")))
         {
-            return Err(format!("there is no flag or metric {name}"));
+            return Err(format!("{TEMPLATE}: there is no flag or metric {name}"));
         }
     }
     Ok(())
 }
 
-fn expand(source: &Source, placeholder: &str) -> Result<String> {
-    if let Some(flag) = placeholder.strip_prefix("--") {
-        return value(flag, &flags::member_default(source, flag)?);
-    }
-    let doc_of = placeholder.strip_prefix("doc ");
-    let path = doc_of.unwrap_or(placeholder).split_once("::");
-    let (folder, name) =
-        path.ok_or_else(|| format!("expected crate::NAME, found {placeholder}"))?;
-    let constant = source.constant(folder, name)?;
-    match doc_of {
-        Some(_) if constant.doc.is_empty() => Err(format!("{name} has no doc comment")),
-        Some(_) => Ok(prose(&constant.doc)),
-        // Defined as another constant of its crate.
-        None if constant.expression.ends_with("_MAX") => {
-            expand(source, &format!("{folder}::{}", constant.expression))
-        }
-        None => value(name, constant.expression),
-    }
-}
-
-/// The value of an expression, with its unit.
-fn value(name: &str, expression: &str) -> Result<String> {
-    let seconds = expression.strip_prefix("Duration::from_secs(");
-    let seconds = seconds.and_then(|rest| rest.strip_suffix(')'));
-    let number = evaluate(seconds.unwrap_or(expression))
-        .ok_or_else(|| format!("cannot evaluate `{expression}`, the value of {name}"))?;
+fn with_unit(name: &str, value: &str) -> Result<String> {
+    let seconds = value.strip_suffix('s');
+    let number = seconds.unwrap_or(value).parse();
+    let number =
+        number.map_err(|_| format!("{name} is {value}; expected a number, or whole seconds"))?;
     Ok(match seconds {
         Some(_) => format!("{} s", grouped(number)),
         None if name.to_lowercase().contains("bytes") => size(number),
         None => grouped(number),
     })
-}
-
-/// Evaluates products and shifts of numbers.
-fn evaluate(expression: &str) -> Option<u64> {
-    if let Some((left, right)) = expression.split_once(" << ") {
-        let shift = u32::try_from(evaluate(right)?).ok()?;
-        return evaluate(left)?.checked_mul(1_u64.checked_shl(shift)?);
-    }
-    if let Some((left, right)) = expression.split_once(" * ") {
-        return evaluate(left)?.checked_mul(evaluate(right)?);
-    }
-    match expression {
-        "i32::MAX as usize" => u64::try_from(i32::MAX).ok(),
-        number => number.replace('_', "").parse().ok(),
-    }
 }
 
 /// A size in the largest unit of which it is a multiple, or a multiple and a half.
@@ -116,21 +91,19 @@ fn grouped(number: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::value;
+    use super::with_unit;
 
     #[test]
-    fn values_have_units_and_unknown_expressions_are_errors() {
-        for (name, expression, expected) in [
-            ("KEYS_MAX", "1_000_000", "1,000,000"),
-            ("A_BYTES_MAX", "16 * 1024 * 1024", "16 MiB"),
-            ("a_bytes_max", "64 << 10", "64 KiB"),
-            ("max-request-bytes", "1572864", "1.5 MiB"),
+    fn values_have_units() {
+        for (name, value, expected) in [
+            ("KEYS_MAX", "1000000", "1,000,000"),
+            ("a_bytes_max", "65536", "64 KiB"),
+            ("--max-request-bytes", "1572864", "1.5 MiB"),
             ("A_BYTES_MAX", "72", "72 bytes"),
-            ("TIMEOUT", "Duration::from_secs(60)", "60 s"),
+            ("TIMEOUT", "60s", "60 s"),
         ] {
-            assert_eq!(value(name, expression).unwrap(), expected);
+            assert_eq!(with_unit(name, value).unwrap(), expected);
         }
-        assert!(value("A", "4 * B").is_err());
-        assert!(value("A", "1 + 2").is_err());
+        assert!(with_unit("TIMEOUT", "500ms").unwrap_err().contains("whole seconds"));
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use super::interface::Interface;
 use super::markdown::{code, prose, table};
 use super::source::{File, Source, literals};
 use crate::Result;
@@ -64,7 +63,8 @@ const LABELS: &[(&str, &str)] = &[
     ("usage_prefix_requests_per_minute", "prefix"),
 ];
 
-pub(super) fn page(source: &Source, interface: &Interface) -> Result<String> {
+pub(super) fn page() -> Result<String> {
+    let source = Source::read()?;
     let mut rows = BTreeMap::new();
     // The benchmark has JSON keys with the same prefix, and `explain` and `top` read metrics.
     let writes = |file: &&File| !matches!(file.folder(), "bench" | "explain" | "top");
@@ -74,7 +74,6 @@ pub(super) fn page(source: &Source, interface: &Interface) -> Result<String> {
             rows.insert(name, row);
         }
     }
-    interface.expect_covered("metric quorate_", |name| rows.contains_key(name))?;
     let (operator, member): (Vec<_>, Vec<_>) =
         rows.into_values().partition(|row| row[0].starts_with("`quorate_operator_"));
     let (backup, member): (Vec<_>, Vec<_>) =

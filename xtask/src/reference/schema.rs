@@ -82,12 +82,6 @@ pub(super) fn flow(value: &Value) -> String {
     }
 }
 
-/// Whether `path` is `parent` or a field below it.
-pub(super) fn is_within(path: &str, parent: &str) -> bool {
-    let rest = path.strip_prefix(parent);
-    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -14,12 +14,6 @@ pub(super) struct File {
     pub(super) text: String,
 }
 
-/// A constant, or the default of a field.
-pub(super) struct Constant<'a> {
-    pub(super) expression: &'a str,
-    pub(super) doc: String,
-}
-
 impl Source {
     pub(super) fn read() -> Result<Source> {
         let mut files = Vec::new();
@@ -40,28 +34,6 @@ impl Source {
         }
         Ok(Source { files })
     }
-
-    /// The texts of the files of a crate, which is named by its folder.
-    pub(super) fn of_crate(&self, folder: &str) -> impl Iterator<Item = &str> {
-        let files = self.files.iter().filter(move |file| file.folder() == folder);
-        files.map(|file| file.text.as_str())
-    }
-
-    /// The text that follows `marker`, which must occur exactly once in a crate.
-    pub(super) fn after(&self, folder: &str, marker: &str) -> Result<&str> {
-        let found = self.of_crate(folder).flat_map(|text| {
-            let places = text.match_indices(marker);
-            places.map(move |(at, _)| &text[at + marker.len()..])
-        });
-        only(found, &format!("`{marker}` in the crate {folder}"))
-    }
-
-    /// Finds `const NAME: Type = expression;`, `Limit::new("crate::NAME", expression);` or
-    /// `name: 123,` in a crate.
-    pub(super) fn constant(&self, folder: &str, name: &str) -> Result<Constant<'_>> {
-        let found = self.of_crate(folder).flat_map(|text| constants(text, name));
-        only(found, &format!("definition of {name} in the crate {folder}"))
-    }
 }
 
 impl File {
@@ -73,7 +45,7 @@ impl File {
 }
 
 /// Parses the string literal at the start of a text, and returns its value and the rest.
-pub(super) fn literal(text: &str) -> Option<(String, &str)> {
+fn literal(text: &str) -> Option<(String, &str)> {
     let mut rest = text.trim_start().strip_prefix('"')?.chars();
     let mut value = String::new();
     loop {
@@ -99,44 +71,6 @@ pub(super) fn literals(mut text: &str) -> Vec<String> {
     values
 }
 
-fn constants<'a>(text: &'a str, name: &str) -> Vec<Constant<'a>> {
-    let declaration = format!("const {name}: ");
-    let limit = format!("::{name}\", ");
-    let field = format!("{name}: ");
-    let mut found = Vec::new();
-    let mut doc = String::new();
-    for line in text.lines().map(str::trim) {
-        if let Some(comment) = line.strip_prefix("///") {
-            doc += comment;
-            continue;
-        }
-        let doc = std::mem::take(&mut doc);
-        let expression = if let Some((_, rest)) = line.split_once(&declaration) {
-            rest.split_once(" = ").map(|(_, value)| value)
-        } else if let Some((_, rest)) = line.split_once(&limit) {
-            rest.strip_suffix(");")
-        } else {
-            line.strip_prefix(&field)
-                .filter(|value| value.starts_with(|c: char| c.is_ascii_digit()))
-        };
-        if let Some(expression) = expression {
-            let expression = expression.trim_end_matches([';', ',']);
-            found.push(Constant { expression, doc });
-        }
-    }
-    found
-}
-
-fn only<T>(found: impl Iterator<Item = T>, what: &str) -> Result<T> {
-    let mut found: Vec<T> = found.collect();
-    match found.len() {
-        1 => Ok(found.remove(0)),
-        count => Err(format!(
-            "expected one {what}, found {count}; adapt the generator in xtask/src/reference"
-        )),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -146,24 +80,5 @@ mod tests {
         let list = "\n  \"a \\\"b\\\"\",\n  \"c \\\n   d\",\n  value, \"e\"";
         assert_eq!(literals(list), ["a \"b\"", "c d"]);
         assert_eq!(literal("\"no end"), None);
-    }
-
-    #[test]
-    fn a_constant_must_be_unique_in_its_crate() {
-        let file = |path: &str, text: &str| File { path: path.to_owned(), text: text.to_owned() };
-        let files = vec![
-            file("n/a/src/x/y.rs", "/// One\n/// two.\npub const A: u8 = 1 << 2;"),
-            file("n/a/src/z.rs", "const B: u8 = 1;\npub c: u8,\nc: 3,"),
-            file("n/a/src/w.rs", "const B: u8 = 2;"),
-            file("n/a/src/v.rs", r#"static D: Limit = Limit::new("a::D", 2 << 20);"#),
-            file("n/b/src/lib.rs", "const A: u8 = 5;"),
-        ];
-        let source = Source { files };
-        let a = source.constant("a", "A").unwrap();
-        assert_eq!((a.expression, a.doc.as_str()), ("1 << 2", " One two."));
-        assert_eq!(source.constant("a", "c").unwrap().expression, "3");
-        assert_eq!(source.constant("a", "D").unwrap().expression, "2 << 20");
-        assert!(source.constant("a", "B").is_err());
-        assert!(source.constant("b", "B").is_err());
     }
 }

@@ -144,6 +144,20 @@ impl Flag {
             (kind, _) => kind,
         }
     }
+
+    /// The word for the type of the value, in the help and in the reference.
+    pub fn type_name(&self) -> &'static str {
+        match self.value_kind() {
+            Kind::Bool => "boolean",
+            Kind::Urls => "URLs",
+            Kind::Int => "integer",
+            Kind::Unsigned => "unsigned",
+            Kind::Duration => "duration",
+            Kind::Text | Kind::Ignored | Kind::Removed(_) | Kind::Renamed | Kind::Gate(_) => {
+                "string"
+            }
+        }
+    }
 }
 
 impl Etcd {

@@ -105,6 +105,11 @@ enum Command {
 fn main() -> ExitCode {
     let program = Flags::command();
     let arguments: Vec<_> = std::env::args_os().collect();
+    // The hidden command from which xtask writes `docs/reference/`.
+    if arguments.iter().skip(1).eq(["reference", "limits"]) {
+        println!("backup::KEY_BYTES_MIN {}", encryption::KEY_BYTES_MIN);
+        return ExitCode::SUCCESS;
+    }
     config_file::load(&program, &arguments).unwrap_or_else(|error| error.exit());
     let arguments = variables::insert(&program, arguments, std::env::vars_os());
     let flags = Flags::parse_from(arguments.unwrap_or_else(|error| error.exit()));
