@@ -33,12 +33,21 @@ impl Glimpse {
             applied: gauge(metrics, "etcd_server_proposals_applied_total"),
             database_bytes: gauge(metrics, "etcd_mvcc_db_total_size_in_bytes"),
             quota_bytes: gauge(metrics, "etcd_server_quota_backend_bytes"),
-            causes: series(metrics, "quorate_health_finding", "cause")
+            causes: health_findings(metrics)
                 .filter(|(_, value)| *value > 0.0)
                 .map(|(cause, _)| Finding::named(&printable(cause)))
                 .collect(),
         })
     }
+}
+
+/// Causes before their effects, and unknown ones last; the page has them in alphabetical order.
+fn health_findings(metrics: &str) -> impl Iterator<Item = (&str, f64)> {
+    let mut findings: Vec<_> = series(metrics, "quorate_health_finding", "cause").collect();
+    findings.sort_by_cached_key(|(name, _)| {
+        health::Cause::ALL.iter().position(|cause| cause.name() == *name).unwrap_or(usize::MAX)
+    });
+    findings.into_iter()
 }
 
 /// The value of a metric without labels; zero if it is missing.
@@ -67,4 +76,17 @@ pub(crate) fn by_peer(metrics: &str, [name, label]: [&str; 2]) -> BTreeMap<u64, 
     let of_peer =
         |(id, value): (&str, f64)| Some((u64::from_str_radix(id, 16).ok()?, value as u64));
     series(metrics, name, label).filter_map(of_peer).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_comes_before_its_effect_in_any_order_of_the_page() {
+        let line = |name| format!("quorate_health_finding{{cause=\"{name}\"}} 1\n");
+        let page = ["AddedLater", "CutOff", "DiskHangs"].map(line).concat();
+        let names: Vec<&str> = health_findings(&page).map(|(name, _)| name).collect();
+        assert_eq!(names, ["DiskHangs", "CutOff", "AddedLater"]);
+    }
 }
