@@ -3,23 +3,28 @@
 pub(crate) mod schedules;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crd::Reason;
-use metrics::Text;
+use metrics::{Computed, IntCounter, IntCounterVec, Registry, Series};
 use parking_lot::Mutex;
 
-#[derive(Debug, Default)]
+use self::schedules::Schedules;
+
+/// By namespace and name.
+type Clusters = BTreeMap<(String, String), ClusterGauges>;
+
+#[derive(Debug)]
 pub(crate) struct Metrics {
-    reconciles: AtomicU64,
-    failures: AtomicU64,
+    reconciles: IntCounter,
+    failures: IntCounter,
+    acts: IntCounterVec,
     /// leases that this operator holds
-    leases: AtomicU64,
-    /// by kind of action
-    acts: Mutex<BTreeMap<&'static str, u64>>,
-    /// by namespace and name of the cluster
-    clusters: Mutex<BTreeMap<(String, String), ClusterGauges>>,
-    pub(crate) schedules: crate::metrics::schedules::Schedules,
+    leases: Arc<AtomicU64>,
+    clusters: Arc<Mutex<Clusters>>,
+    pub(crate) schedules: Arc<Schedules>,
+    registry: Registry,
 }
 
 /// The last reconciled state of one cluster.
@@ -60,17 +65,46 @@ impl Drop for Leading<'_> {
     }
 }
 
+impl Default for Metrics {
+    fn default() -> Self {
+        let mut registry = Registry::default();
+        let leases = Arc::new(AtomicU64::new(0));
+        Computed::of(&leases)
+            .gauge("quorate_operator_leader", "1 if this operator holds a lease.", |leases| {
+                leases.load(Ordering::Relaxed) > 0
+            })
+            .register(&mut registry);
+        Self {
+            reconciles: registry
+                .counter("quorate_operator_reconcile_total", "Reconciles of clusters."),
+            failures: registry.counter(
+                "quorate_operator_reconcile_errors_total",
+                "Reconciles and actions that failed.",
+            ),
+            acts: registry.counters(
+                "quorate_operator_actions_total",
+                "Completed actions.",
+                &["action"],
+            ),
+            leases,
+            clusters: declare_clusters(&mut registry),
+            schedules: Schedules::declare(&mut registry),
+            registry,
+        }
+    }
+}
+
 impl Metrics {
     pub(crate) fn count_reconcile(&self) {
-        self.reconciles.fetch_add(1, Ordering::Relaxed);
+        self.reconciles.inc();
     }
 
     pub(crate) fn failure(&self) {
-        self.failures.fetch_add(1, Ordering::Relaxed);
+        self.failures.inc();
     }
 
     pub(crate) fn act(&self, kind: &'static str) {
-        *self.acts.lock().entry(kind).or_default() += 1;
+        self.acts.with_label_values(&[kind]).inc();
     }
 
     /// Counts the lease for one namespace, or for all, until the result is dropped.
@@ -98,98 +132,100 @@ impl Metrics {
 
     /// The Prometheus text format.
     pub(crate) fn text(&self) -> String {
-        let mut text = Text::default();
-        text.counter(
-            "quorate_operator_reconcile_total",
-            "Reconciles of clusters.",
-            self.reconciles.load(Ordering::Relaxed),
-        );
-        text.counter(
-            "quorate_operator_reconcile_errors_total",
-            "Reconciles and actions that failed.",
-            self.failures.load(Ordering::Relaxed),
-        );
-        text.gauge(
-            "quorate_operator_leader",
-            "1 if this operator holds a lease.",
-            u64::from(self.leases.load(Ordering::Relaxed) > 0),
-        );
-        let acts = self.acts.lock();
-        let acts: Vec<_> =
-            acts.iter().map(|(kind, count)| (format!("action=\"{kind}\""), *count)).collect();
-        text.labelled("quorate_operator_actions_total", "counter", "Completed actions.", &acts);
-        let clusters = self.clusters.lock();
-        let mut gauge = |name, help, value: &dyn Fn(&ClusterGauges) -> Option<(String, u64)>| {
-            let values: Vec<_> = clusters
-                .iter()
-                .filter_map(|((namespace, name), gauges)| {
-                    let (more, value) = value(gauges)?;
-                    let labels = format!("namespace=\"{namespace}\",cluster=\"{name}\"{more}");
-                    Some((labels, value))
-                })
-                .collect();
-            text.labelled(name, "gauge", help, &values);
-        };
-        let number = |value| Some((String::new(), value));
-        let reason = |reason: Option<&str>| Some((format!(",reason=\"{}\"", escaped(reason?)), 1));
-        gauge("quorate_operator_cluster_voters", "Voting members of a cluster.", &|gauges| {
-            number(gauges.voters as u64)
-        });
-        gauge(
-            "quorate_operator_cluster_healthy_voters",
-            "Voting members that are healthy.",
-            &|gauges| number(gauges.healthy_voters as u64),
-        );
-        gauge("quorate_operator_cluster_ready", "1 if the condition Ready is true.", &|gauges| {
-            number(u64::from(gauges.ready))
-        });
-        gauge(
-            "quorate_operator_cluster_available",
-            "1 if the condition Available is true.",
-            &|gauges| number(u64::from(gauges.available)),
-        );
-        gauge(
-            "quorate_operator_cluster_blocked",
-            "1 while the next step of a cluster is blocked, with the reason.",
-            &|gauges| reason(gauges.blocked.as_deref()),
-        );
-        gauge(
-            "quorate_operator_cluster_stalled",
-            "1 while a cluster needs a person, with the reason.",
-            &|gauges| reason(gauges.stalled.as_deref()),
-        );
-        let mut since = Vec::new();
-        let mut until = Vec::new();
-        for ((namespace, name), gauges) in clusters.iter() {
-            for certificate in &gauges.certificates {
-                let secret = escaped(&certificate.secret);
-                let labels =
-                    format!("namespace=\"{namespace}\",cluster=\"{name}\",secret=\"{secret}\"");
-                since.push((labels.clone(), certificate.since_s));
-                until.push((labels, certificate.until_s));
-            }
-        }
-        text.labelled(
-            "quorate_operator_certificate_not_before_timestamp_seconds",
-            "gauge",
-            "When the certificate in a Secret of a cluster became valid.",
-            &since,
-        );
-        text.labelled(
-            "quorate_operator_certificate_not_after_timestamp_seconds",
-            "gauge",
-            "When the certificate in a Secret of a cluster expires.",
-            &until,
-        );
-        self.schedules.write(&mut text);
-        text.finish()
+        self.registry.text()
     }
 }
 
-/// The value of a label from a spec or a status. One malformed line would fail the whole scrape.
-fn escaped(value: &str) -> String {
-    let value = value.replace('\\', r"\\").replace('"', r#"\""#);
-    value.replace('\n', r"\n")
+/// The output of `quorate-operator reference metrics`: all metrics, as Markdown.
+pub fn metrics_reference() -> String {
+    Metrics::default().registry.reference()
+}
+
+/// The series are computed from the returned map, so they end with the entry of their cluster.
+fn declare_clusters(registry: &mut Registry) -> Arc<Mutex<Clusters>> {
+    let clusters = Arc::new(Mutex::new(Clusters::new()));
+    Computed::via(&Arc::downgrade(&clusters), |clusters| clusters.lock().clone())
+        .gauges(
+            "quorate_operator_cluster_voters",
+            "Voting members of a cluster.",
+            ["namespace", "cluster"],
+            by_cluster(|gauges| gauges.voters),
+        )
+        .gauges(
+            "quorate_operator_cluster_healthy_voters",
+            "Voting members that are healthy.",
+            ["namespace", "cluster"],
+            by_cluster(|gauges| gauges.healthy_voters),
+        )
+        .gauges(
+            "quorate_operator_cluster_ready",
+            "1 if the condition Ready is true.",
+            ["namespace", "cluster"],
+            by_cluster(|gauges| usize::from(gauges.ready)),
+        )
+        .gauges(
+            "quorate_operator_cluster_available",
+            "1 if the condition Available is true.",
+            ["namespace", "cluster"],
+            by_cluster(|gauges| usize::from(gauges.available)),
+        )
+        .gauges(
+            "quorate_operator_cluster_blocked",
+            "1 while the next step of a cluster is blocked, with the reason.",
+            ["namespace", "cluster", "reason"],
+            by_reason(|gauges| gauges.blocked.as_deref()),
+        )
+        .gauges(
+            "quorate_operator_cluster_stalled",
+            "1 while a cluster needs a person, with the reason.",
+            ["namespace", "cluster", "reason"],
+            by_reason(|gauges| gauges.stalled.as_deref()),
+        )
+        .gauges(
+            "quorate_operator_certificate_not_before_timestamp_seconds",
+            "When the certificate in a Secret of a cluster became valid.",
+            ["namespace", "cluster", "secret"],
+            by_secret(|validity| validity.since_s),
+        )
+        .gauges(
+            "quorate_operator_certificate_not_after_timestamp_seconds",
+            "When the certificate in a Secret of a cluster expires.",
+            ["namespace", "cluster", "secret"],
+            by_secret(|validity| validity.until_s),
+        )
+        .register(registry);
+    clusters
+}
+
+fn by_cluster(value: fn(&ClusterGauges) -> usize) -> impl Fn(&Clusters, &mut Series<'_, '_, 2>) {
+    move |clusters, series| {
+        for ((namespace, name), gauges) in clusters {
+            series.add([namespace, name], value(gauges));
+        }
+    }
+}
+
+/// A series with the value 1 for each cluster that has a reason.
+fn by_reason(
+    reason: fn(&ClusterGauges) -> Option<&str>,
+) -> impl Fn(&Clusters, &mut Series<'_, '_, 3>) {
+    move |clusters, series| {
+        for ((namespace, name), gauges) in clusters {
+            if let Some(reason) = reason(gauges) {
+                series.add([namespace, name, &reason], 1);
+            }
+        }
+    }
+}
+
+fn by_secret(value: fn(&Validity) -> u64) -> impl Fn(&Clusters, &mut Series<'_, '_, 3>) {
+    move |clusters, series| {
+        for ((namespace, name), gauges) in clusters {
+            for validity in &gauges.certificates {
+                series.add([namespace, name, &validity.secret], value(validity));
+            }
+        }
+    }
 }
 
 #[cfg(test)]

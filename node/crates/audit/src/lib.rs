@@ -26,7 +26,7 @@ mod subject;
 pub mod subjects;
 
 pub use line::{Caller, Ending, Event, KEY_BYTES_MAX, Outcome};
-pub use log::{Config, Log, OnFailure, Refused, write_metrics};
+pub use log::{Config, Log, OnFailure, Refused, metrics};
 pub use output_lock::OutputLock;
 pub use policy::{Policy, Prefixes};
 pub use rotated::{Name, Rotated, rotated_files};

@@ -15,7 +15,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use metrics::Text;
+use metrics::Computed;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
 
@@ -383,32 +383,30 @@ fn split_lines(text: &[u8]) -> (&[u8], &[u8]) {
     text.split_at(last_end.map_or(text.len(), |end| end + 1))
 }
 
-/// Writes the metrics, which are 0 without a log.
-pub fn write_metrics(log: Option<&Log>, text: &mut Text) {
-    let count =
-        |counter: fn(&Log) -> &AtomicU64| log.map_or(0, |log| counter(log).load(Ordering::Relaxed));
-    let is_failing = log.is_some_and(|log| {
-        log.fail_if_late();
-        log.progress.borrow().failure.is_some()
-    });
-    text.counter(
+/// Declares the metrics, which are 0 without a log.
+pub fn metrics(log: Computed<Option<Arc<Log>>>) -> Computed<Option<Arc<Log>>> {
+    fn count(log: &Option<Arc<Log>>, counter: fn(&Log) -> &AtomicU64) -> u64 {
+        log.as_ref().map_or(0, |log| counter(log).load(Ordering::Relaxed))
+    }
+    log.counter(
         "quorate_audit_lines_written_total",
         "Lines that were written to the audit log.",
-        count(|log| &log.written_lines),
-    );
-    text.counter(
+        |log| count(log, |log| &log.written_lines),
+    )
+    .counter(
         "quorate_audit_lines_dropped_total",
         "Lines of the audit log that were lost because its queue was full.",
-        count(|log| &log.dropped_lines),
-    );
-    text.counter(
+        |log| count(log, |log| &log.dropped_lines),
+    )
+    .counter(
         "quorate_audit_calls_refused_total",
         "Calls that were not executed because the audit log could not be written.",
-        count(|log| &log.refused_calls),
-    );
-    text.gauge(
-        "quorate_audit_failing",
-        "Whether writes to the audit log fail or hang.",
-        u8::from(is_failing),
-    );
+        |log| count(log, |log| &log.refused_calls),
+    )
+    .gauge("quorate_audit_failing", "Whether writes to the audit log fail or hang.", |log| {
+        log.as_ref().is_some_and(|log| {
+            log.fail_if_late();
+            log.progress.borrow().failure.is_some()
+        })
+    })
 }

@@ -41,6 +41,7 @@ pub use call::context::Context;
 pub use config::{Config, ProcessLimits, Serves, ShownSettings};
 pub use limits::memory::response_bytes_max_of;
 pub use shared::Shared;
+pub use transport::http::scrape::metrics_reference;
 pub use transport::serve::serve;
 
 // For `quorate reference limits`.

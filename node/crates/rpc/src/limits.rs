@@ -13,9 +13,10 @@ pub(crate) mod intake;
 pub(crate) mod memory;
 pub(crate) mod unread;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use metrics::Text;
+use metrics::{Computed, Registry};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Limit {
@@ -81,32 +82,34 @@ impl LimitCounts {
         self.closed_connections.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Writes the metrics.
-    pub(crate) fn write(&self, text: &mut Text) {
-        text.labelled(
-            "quorate_client_requests_over_limit_total",
-            "counter",
-            "Requests of clients that failed at a limit.",
-            &series(LABELS, &self.exceeded),
-        );
-        text.labelled(
-            "quorate_client_http2_limits_reached_total",
-            "counter",
-            "Times that a client connection reached a limit of HTTP/2.",
-            &series(http2::Limit::ALL.map(http2::Limit::name), &self.http2_reached),
-        );
-        text.counter(
-            "quorate_client_connections_over_limit_total",
-            "Client connections closed because they reached a limit of HTTP/2: too many pings, or a header block that is too large.",
-            self.closed_connections.load(Ordering::Relaxed),
-        );
+    /// Declares the metrics.
+    pub(crate) fn declare_metrics(self: &Arc<Self>, registry: &mut Registry) {
+        Computed::of(self)
+            .counters(
+                "quorate_client_requests_over_limit_total",
+                "Requests of clients that failed at a limit.",
+                ["limit"],
+                |counts, series| {
+                    for (limit, count) in LABELS.iter().zip(&counts.exceeded) {
+                        series.add([limit], count.load(Ordering::Relaxed));
+                    }
+                },
+            )
+            .counters(
+                "quorate_client_http2_limits_reached_total",
+                "Times that a client connection reached a limit of HTTP/2.",
+                ["limit"],
+                |counts, series| {
+                    for (limit, count) in http2::Limit::ALL.iter().zip(&counts.http2_reached) {
+                        series.add([&limit.name()], count.load(Ordering::Relaxed));
+                    }
+                },
+            )
+            .counter(
+                "quorate_client_connections_over_limit_total",
+                "Client connections closed because they reached a limit of HTTP/2: too many pings, or a header block that is too large.",
+                |counts| counts.closed_connections.load(Ordering::Relaxed),
+            )
+            .register(registry);
     }
-}
-
-/// The counts with their values of the label `limit`.
-fn series<const N: usize>(labels: [&str; N], counts: &[AtomicU64; N]) -> Vec<(String, u64)> {
-    let pairs = labels.iter().zip(counts);
-    pairs
-        .map(|(label, count)| (format!("limit=\"{label}\""), count.load(Ordering::Relaxed)))
-        .collect()
 }

@@ -8,8 +8,9 @@ pub(crate) mod locks;
 pub(crate) mod read_turns;
 pub(crate) mod relay;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use metrics::Registry;
 use tokio::sync::{Mutex, Semaphore};
 
 use crate::config::ProcessLimits;
@@ -44,6 +45,10 @@ pub struct Shared {
     /// Held while the watchers of a large stream are removed.
     pub(crate) removing_watchers: Mutex<()>,
     pub(crate) cancelled_changes: Arc<Semaphore>,
+    /// The metrics that these parts have declared.
+    pub(crate) own_metrics: Registry,
+    /// All metrics of the member, from the first scrape on.
+    pub(crate) all_metrics: OnceLock<Registry>,
 }
 
 impl Shared {
@@ -52,22 +57,31 @@ impl Shared {
         let limits = Arc::new(LimitCounts::default());
         let call_metrics = Arc::new(CallMetrics::default());
         let memory = Arc::new(Memory::new(process.memory_bytes, limits.clone()));
-        let connections =
-            Connections::new(process.open_files, memory.footprints.clone(), limits.clone());
+        let connections = Arc::new(Connections::new(
+            process.open_files,
+            memory.footprints.clone(),
+            limits.clone(),
+        ));
         let intake = Intake::new(memory.clone(), limits.clone(), call_metrics.clone());
+        let mut registry = Registry::default();
+        limits.declare_metrics(&mut registry);
+        memory.declare_metrics(&mut registry);
+        connections.declare_metrics(&mut registry);
         Self {
             limits,
             call_metrics,
-            http_metrics: HttpMetrics::default(),
+            http_metrics: HttpMetrics::new(&mut registry),
             usage: Arc::default(),
             scans: Arc::default(),
             memory,
-            connections: Arc::new(connections),
+            connections,
             intake: Arc::new(intake),
             locks: Locks::default(),
             granting: Arc::default(),
             removing_watchers: Mutex::default(),
             cancelled_changes: Arc::new(Semaphore::new(CANCELLED_CHANGES_MAX)),
+            own_metrics: registry,
+            all_metrics: OnceLock::new(),
         }
     }
 }
@@ -76,7 +90,6 @@ impl Shared {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use metrics::Text;
     use tls::Remote;
 
     use super::*;
@@ -89,13 +102,10 @@ mod tests {
         &Method { service: "etcdserverpb.KV", name: "Put", kind: Kind::Unary, index: 0 };
 
     fn metrics(shared: &Shared) -> String {
-        let mut text = Text::default();
-        shared.call_metrics.write(&mut text, &[PUT]);
-        shared.connections.write(&mut text);
-        shared.limits.write(&mut text);
-        shared.memory.footprints.write(&mut text);
-        shared.http_metrics.write_profiles(&mut text);
-        text.finish()
+        let mut registry = Registry::default();
+        registry.include(&shared.own_metrics);
+        shared.call_metrics.declare_metrics(&[PUT], &mut registry);
+        registry.text()
     }
 
     #[test]
@@ -109,7 +119,7 @@ mod tests {
         drop(busy.call_metrics.start(PUT, version, false, Instant::now()));
         busy.intake.metrics.receive(PUT, 7);
         busy.intake.limits.count(Limit::Headers);
-        busy.http_metrics.count_rejected_profile();
+        busy.http_metrics.profiles_rejected.inc();
         let _held = Held::without_limit(&busy.intake.memory, busy.memory.process_bytes());
         // Two serving threads of the same member.
         for _ in 0..2 {

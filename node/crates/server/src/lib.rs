@@ -9,7 +9,7 @@
 //!   helpers.
 //! - [`state`]: the shared state of the threads: the stores, the progress of raft, information
 //!   about peers.
-//! - [`metrics`]: counters and histograms, and the text format of `/metrics`.
+//! - [`metrics`]: the counters and histograms of `/metrics`, and those of the process.
 //! - [`bootstrap`]: the checks before a start; creates or opens the files.
 //! - [`loops`]: the threads raft loop, WAL writer, applier and committer, and the raft clients.
 //! - [`reconfig_check`]: the strict check of membership changes, which raft calls on the leader.

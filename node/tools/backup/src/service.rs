@@ -25,6 +25,7 @@ use anyhow::Result;
 use replica::member::Endpoints;
 
 pub(crate) use self::flags::Flags;
+pub(crate) use self::gauges::metrics_reference;
 use crate::archive;
 use crate::progress::Progress;
 

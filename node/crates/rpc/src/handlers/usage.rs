@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::Code;
-use metrics::Text;
+use metrics::{Computed, Registry, Series};
 use server::member::access::Credentials;
 use usage::{Rate, Report, Request};
 
 use crate::call::context::Context;
+use crate::shared::Shared;
 use crate::status::Status;
 
 /// Series of each metric, in addition to the one for the rest.
@@ -39,66 +40,71 @@ pub(crate) async fn report(
     Ok(report)
 }
 
-/// Writes the metrics. Everybody may read them, also a web page, so they name no client, and no
+/// Declares the metrics. Everybody may read them, also a web page, so they name no client, and no
 /// prefix except the built-in resource types of Kubernetes.
-pub(crate) fn write(context: &Context, text: &mut Text) {
-    if !context.config.has_usage {
-        return;
-    }
-    let space = context.shared.scans.last_space();
-    let prefixes = space.unwrap_or_default().prefixes;
-    let of_space = |amount: fn(&usage::Prefix) -> u64| {
-        by_prefix(prefixes.iter().map(|row| (&*row.prefix, amount(row))))
-    };
-    text.labelled(
-        "quorate_usage_keys",
-        "gauge",
-        "Live keys by resource type of Kubernetes, at the last scan that a client has asked for.",
-        &of_space(|row| row.keys),
-    );
-    text.labelled(
-        "quorate_usage_live_bytes",
-        "gauge",
-        "Bytes of live keys and values by resource type of Kubernetes, at the last scan.",
-        &of_space(|row| row.live_bytes),
-    );
-    text.labelled(
-        "quorate_usage_history_bytes",
-        "gauge",
-        "Bytes of older revisions by resource type of Kubernetes, at the last scan.",
-        &of_space(|row| row.history_bytes),
-    );
-    fn per_minute(rate: &Rate) -> (&str, u64) {
-        (&rate.name, (rate.requests_per_second * 60.0).round() as u64)
-    }
-    let load = context.shared.usage.load(METRICS_WINDOW_SECONDS);
-    text.labelled(
-        "quorate_usage_prefix_requests_per_minute",
-        "gauge",
-        "Requests of the last minute by resource type of Kubernetes.",
-        &by_prefix(load.prefixes.iter().map(per_minute)),
-    );
-    let of_clients: u64 = load.clients.iter().map(|rate| per_minute(rate).1).sum();
-    text.labelled(
-        "quorate_usage_client_requests_per_minute",
-        "gauge",
-        "Requests of the last minute from all clients; the label names none.",
-        &[(format!("client=\"{}\"", usage::OTHER), of_clients)],
-    );
+pub(crate) fn declare_metrics(shared: &Shared, registry: &mut Registry) {
+    let scans = shared.scans.clone();
+    Computed::new(move || Some(scans.last_space().unwrap_or_default().prefixes))
+        .gauges(
+            "quorate_usage_keys",
+            "Live keys by resource type of Kubernetes, at the last scan that a client has asked for.",
+            ["prefix"],
+            |prefixes, series| {
+                by_prefix(prefixes.iter().map(|row| (&*row.prefix, row.keys)), series)
+            },
+        )
+        .gauges(
+            "quorate_usage_live_bytes",
+            "Bytes of live keys and values by resource type of Kubernetes, at the last scan.",
+            ["prefix"],
+            |prefixes, series| {
+                by_prefix(prefixes.iter().map(|row| (&*row.prefix, row.live_bytes)), series)
+            },
+        )
+        .gauges(
+            "quorate_usage_history_bytes",
+            "Bytes of older revisions by resource type of Kubernetes, at the last scan.",
+            ["prefix"],
+            |prefixes, series| {
+                by_prefix(prefixes.iter().map(|row| (&*row.prefix, row.history_bytes)), series)
+            },
+        )
+        .register(registry);
+    let clients = shared.usage.clone();
+    Computed::new(move || Some(clients.load(METRICS_WINDOW_SECONDS)))
+        .gauges(
+            "quorate_usage_prefix_requests_per_minute",
+            "Requests of the last minute by resource type of Kubernetes.",
+            ["prefix"],
+            |load, series| by_prefix(load.prefixes.iter().map(per_minute), series),
+        )
+        .gauges(
+            "quorate_usage_client_requests_per_minute",
+            "Requests of the last minute from all clients; the label names none.",
+            ["client"],
+            |load, series| {
+                let requests: u64 = load.clients.iter().map(|rate| per_minute(rate).1).sum();
+                series.add([&usage::OTHER], requests);
+            },
+        )
+        .register(registry);
 }
 
-/// The first rows that may be named, and the sum of the rest.
-fn by_prefix<'a>(rows: impl Iterator<Item = (&'a str, u64)>) -> Vec<(String, u64)> {
-    let labels = |name: &str| format!("prefix=\"{name}\"");
-    let mut series = Vec::new();
+fn per_minute(rate: &Rate) -> (&str, u64) {
+    (&rate.name, (rate.requests_per_second * 60.0).round() as u64)
+}
+
+/// Adds the first rows that may be named, and the sum of the rest.
+fn by_prefix<'a>(rows: impl Iterator<Item = (&'a str, u64)>, series: &mut Series<'_, '_, 1>) {
+    let mut named = 0;
     let mut rest = 0;
     for (name, amount) in rows {
-        if series.len() < LABELS_MAX && usage::is_kubernetes(name) {
-            series.push((labels(name), amount))
+        if named < LABELS_MAX && usage::is_kubernetes(name) {
+            named += 1;
+            series.add([&name], amount);
         } else {
-            rest += amount
+            rest += amount;
         }
     }
-    series.push((labels(usage::OTHER), rest));
-    series
+    series.add([&usage::OTHER], rest);
 }

@@ -8,7 +8,6 @@
 mod direct;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
@@ -301,8 +300,7 @@ async fn send_responses(
         let mut room = Some(room);
         for mut part in parts {
             context.fill(&mut part.header);
-            let events = &context.member.stats.events;
-            events.fetch_add(part.events.len() as u64, Ordering::Relaxed);
+            context.member.stats.events.inc_by(part.events.len() as u64);
             if let Some(room) = room.take() {
                 sender.send(room, &part);
                 continue;

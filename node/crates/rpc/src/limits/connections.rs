@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use health::signs::Files;
-use metrics::Text;
+use metrics::{Computed, Registry};
 use parking_lot::Mutex;
 use tls::{Aborted, Endpoint, Remote};
 use tokio::sync::{Notify, watch};
@@ -337,51 +337,48 @@ impl Connections {
         }
     }
 
-    /// Writes the metrics.
-    pub(crate) fn write(&self, text: &mut Text) {
-        text.gauge(
-            "quorate_client_connections",
-            "Open client connections.",
-            self.open.lock().connections.len(),
-        );
-        text.gauge(
-            "quorate_client_busiest_connection_calls",
-            "Concurrent calls of the client connection that has the most.",
-            self.open.lock().connections.values().map(calls).max().unwrap_or(0),
-        );
-        text.gauge(
-            "quorate_client_largest_headers_bytes",
-            "Size of the largest accepted request headers since the start, without pseudo-headers.",
-            self.largest_headers.load(Ordering::Relaxed),
-        );
-        text.counter(
-            "quorate_client_connections_closed_idle_total",
-            "Idle client connections closed because clients had used up their share of the open files, or quorate_client_connection_bytes_max.",
-            self.open.lock().closed_idle,
-        );
-        text.counter(
-            "quorate_client_connections_closed_heavy_total",
-            "Client connections closed because they had the most memory at quorate_client_connection_bytes_max.",
-            self.open.lock().evicted,
-        );
-        let handshakes: Vec<(String, u64)> =
-            [("client", Endpoint::Client), ("peer", Endpoint::Peer)]
-                .into_iter()
-                .flat_map(|(port, endpoint)| {
-                    [("limit", Aborted::Limit), ("timeout", Aborted::Timeout)].map(
-                        |(label, reason)| {
-                            let labels = format!("port=\"{port}\",reason=\"{label}\"");
-                            (labels, tls::aborted_handshakes(endpoint, reason))
-                        },
-                    )
-                })
-                .collect();
-        text.labelled(
-            "quorate_tls_handshakes_aborted_total",
-            "counter",
-            "TLS handshakes aborted because they took too long, or because there were too many on a port.",
-            &handshakes,
-        );
+    /// Declares the metrics.
+    pub(crate) fn declare_metrics(self: &Arc<Self>, registry: &mut Registry) {
+        Computed::of(self)
+            .gauge("quorate_client_connections", "Open client connections.", |all| {
+                all.open.lock().connections.len()
+            })
+            .gauge(
+                "quorate_client_busiest_connection_calls",
+                "Concurrent calls of the client connection that has the most.",
+                |all| all.open.lock().connections.values().map(calls).max().unwrap_or(0),
+            )
+            .gauge(
+                "quorate_client_largest_headers_bytes",
+                "Size of the largest accepted request headers since the start, without pseudo-headers.",
+                |all| all.largest_headers.load(Ordering::Relaxed),
+            )
+            .counter(
+                "quorate_client_connections_closed_idle_total",
+                "Idle client connections closed because clients had used up their share of the open files, or quorate_client_connection_bytes_max.",
+                |all| all.open.lock().closed_idle,
+            )
+            .counter(
+                "quorate_client_connections_closed_heavy_total",
+                "Client connections closed because they had the most memory at quorate_client_connection_bytes_max.",
+                |all| all.open.lock().evicted,
+            )
+            .counters(
+                "quorate_tls_handshakes_aborted_total",
+                "TLS handshakes aborted because they took too long, or because there were too many on a port.",
+                ["port", "reason"],
+                |_, series| {
+                    for (port, endpoint) in [("client", Endpoint::Client), ("peer", Endpoint::Peer)]
+                    {
+                        for (label, reason) in
+                            [("limit", Aborted::Limit), ("timeout", Aborted::Timeout)]
+                        {
+                            series.add([&port, &label], tls::aborted_handshakes(endpoint, reason));
+                        }
+                    }
+                },
+            )
+            .register(registry);
     }
 
     fn judge_files(&self, open: &mut Open) {

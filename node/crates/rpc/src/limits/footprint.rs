@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use api::Code;
 use bytes::Bytes;
-use metrics::Text;
+use metrics::{Computed, Registry};
 
 use crate::limits::{Limit, LimitCounts};
 use crate::status::Status;
@@ -101,18 +101,20 @@ impl Footprints {
         self.bytes().saturating_sub(self.bytes_max)
     }
 
-    /// Writes the metrics.
-    pub(crate) fn write(&self, text: &mut Text) {
-        text.gauge(
-            "quorate_client_connection_bytes",
-            "Memory of client connections and their calls, with buffers and headers.",
-            self.bytes(),
-        );
-        text.gauge(
-            "quorate_client_connection_bytes_max",
-            "The limit of quorate_client_connection_bytes, a quarter of the memory that the process may use.",
-            self.bytes_max,
-        );
+    /// Declares the metrics.
+    pub(crate) fn declare_metrics(self: &Arc<Self>, registry: &mut Registry) {
+        Computed::of(self)
+            .gauge(
+                "quorate_client_connection_bytes",
+                "Memory of client connections and their calls, with buffers and headers.",
+                |footprints| footprints.bytes(),
+            )
+            .gauge(
+                "quorate_client_connection_bytes_max",
+                "The limit of quorate_client_connection_bytes, a quarter of the memory that the process may use.",
+                |footprints| footprints.bytes_max,
+            )
+            .register(registry);
     }
 
     fn bytes(&self) -> usize {

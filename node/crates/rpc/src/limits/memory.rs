@@ -21,8 +21,7 @@ use std::task::{Context, Poll};
 
 use api::Code;
 use bytes::Bytes;
-use metrics::Text;
-use mvcc::watch::WatchHub;
+use metrics::{Computed, Registry};
 
 pub(crate) use self::locks::{LockBudget, LockMemory};
 pub(crate) use self::waiting::{Line, UNREAD_POLL, WAS_PAUSED};
@@ -139,39 +138,41 @@ impl Memory {
         self.has_reached(Level::Scarce).then(|| self.exhausted())
     }
 
-    /// Writes the metrics.
-    pub(crate) fn write(&self, text: &mut Text, hub: &WatchHub) {
-        self.footprints.write(text);
-        text.gauge(
-            "quorate_watch_event_bytes",
-            "Memory of the events that wait for watch streams.",
-            hub.event_bytes(),
-        );
-        text.gauge(
-            "quorate_client_held_bytes",
-            "Memory of unfinished requests, reads and unread responses of clients; small ones are not counted.",
-            self.held(),
-        );
-        text.gauge(
-            "quorate_client_held_bytes_max",
-            "The limit of quorate_client_held_bytes, a quarter of the memory that the process may use.",
-            self.clients_bytes_max(),
-        );
-        text.gauge(
-            "quorate_client_lock_bytes",
-            "Memory of the calls of Lock, Campaign and Observe in progress, and of the keys that they wait for.",
-            self.locks.held(),
-        );
-        text.counter(
-            "quorate_client_memory_waits_total",
-            "Requests, reads and messages of streams that waited because of quorate_client_held_bytes_max.",
-            self.waiting.waits.load(Ordering::Relaxed),
-        );
-        text.counter(
-            "quorate_client_memory_refused_total",
-            "Requests, reads and responses that failed because of quorate_client_held_bytes_max, or because a response was too large.",
-            self.refused.load(Ordering::Relaxed),
-        );
+    /// Declares the metrics.
+    pub(crate) fn declare_metrics(self: &Arc<Self>, registry: &mut Registry) {
+        self.footprints.declare_metrics(registry);
+        Computed::of(self)
+            .gauge(
+                "quorate_client_held_bytes",
+                "Memory of unfinished requests, reads and unread responses of clients; small ones are not counted.",
+                |memory| memory.held(),
+            )
+            .gauge(
+                "quorate_client_held_bytes_max",
+                "The limit of quorate_client_held_bytes, a quarter of the memory that the process may use.",
+                |memory| memory.clients_bytes_max(),
+            )
+            .gauge(
+                "quorate_client_lock_bytes",
+                "Memory of the calls of Lock, Campaign and Observe in progress, and of the keys that they wait for.",
+                |memory| memory.locks.held(),
+            )
+            .counter(
+                "quorate_client_memory_waits_total",
+                "Requests, reads and messages of streams that waited because of quorate_client_held_bytes_max.",
+                |memory| memory.waiting.waits.load(Ordering::Relaxed),
+            )
+            .counter(
+                "quorate_client_memory_refused_total",
+                "Requests, reads and responses that failed because of quorate_client_held_bytes_max, or because a response was too large.",
+                |memory| memory.refused.load(Ordering::Relaxed),
+            )
+            .counter(
+                "quorate_client_connections_closed_unread_total",
+                "Client connections closed because they did not receive their responses while clients held too much memory.",
+                |memory| memory.unread.closed_connections(),
+            )
+            .register(registry);
     }
 
     fn held(&self) -> usize {

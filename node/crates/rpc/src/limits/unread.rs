@@ -10,7 +10,6 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use metrics::Text;
 use parking_lot::Mutex;
 
 use crate::limits::backlog::Backlog;
@@ -117,13 +116,9 @@ impl Unread {
         }
     }
 
-    /// Writes the metrics.
-    pub(crate) fn write(&self, text: &mut Text) {
-        text.counter(
-            "quorate_client_connections_closed_unread_total",
-            "Client connections closed because they did not receive their responses while clients held too much memory.",
-            self.closed_connections.load(Ordering::Relaxed),
-        );
+    /// The connections that were closed because they did not receive their responses.
+    pub(crate) fn closed_connections(&self) -> u64 {
+        self.closed_connections.load(Ordering::Relaxed)
     }
 }
 

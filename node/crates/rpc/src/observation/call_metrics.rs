@@ -1,6 +1,6 @@
 //! Metrics of the client port, with the names of grpc-go and etcd.
 //!
-//! Each member has one set of counters for each method.
+//! Each member has one set of counters for each method, which a call finds by the index of its method.
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use api::Code;
-use metrics::{Histogram, Text};
+use metrics::{Computed, Histogram, Registry, Series};
 use telemetry::trace::Span;
 
 use crate::method::{Kind, METHODS_CAPACITY, Method};
@@ -23,6 +23,9 @@ const CODES: usize = 17;
 
 /// Upper bounds of the duration buckets in milliseconds: the defaults of Prometheus clients.
 const TOOK_MS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000];
+
+/// The labels of a method.
+const LABELS: [&str; 3] = ["grpc_method", "grpc_service", "grpc_type"];
 
 /// The metrics of all calls of a member.
 #[derive(Debug)]
@@ -73,6 +76,18 @@ impl ClientVersions {
         if let Some((_, unary, streams)) = client {
             let counter = if is_unary { unary } else { streams };
             counter.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Adds a series for each version and type that has had a call.
+    fn add_to(&self, series: &mut Series<'_, '_, 2>) {
+        for (version, unary, streams) in self.0.iter().filter_map(OnceLock::get) {
+            for (kind, count) in [("unary", unary), ("stream", streams)] {
+                let count = count.load(Ordering::Relaxed);
+                if count > 0 {
+                    series.add([version, &kind], count);
+                }
+            }
         }
     }
 }
@@ -128,90 +143,97 @@ impl CallMetrics {
         self.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Writes the metrics.
-    pub(crate) fn write(&self, text: &mut Text, methods: &[&Method]) {
-        let of = |value: fn(&Counters) -> &AtomicU64| -> Vec<(String, u64)> {
-            let all = methods.iter();
-            all.map(|method| (labels(method), value(self.of(method)).load(Ordering::Relaxed)))
-                .collect()
+    /// Declares the metrics. As in etcd, each method has all its series from the start.
+    pub(crate) fn declare_metrics(
+        self: &Arc<Self>,
+        methods: &[&'static Method],
+        registry: &mut Registry,
+    ) {
+        let by_method = |counter: fn(&Counters) -> &AtomicU64| {
+            let methods = methods.to_vec();
+            move |calls: &Arc<Self>, series: &mut Series<'_, '_, 3>| {
+                for method in &methods {
+                    let count = counter(calls.of(method)).load(Ordering::Relaxed);
+                    series.add([&method.name, &method.service, &kind(method)], count);
+                }
+            }
         };
-        let started = of(|counters| &counters.started);
-        let received = of(|counters| &counters.received);
-        let sent = of(|counters| &counters.sent);
-        text.labelled(
-            "grpc_server_started_total",
-            "counter",
-            "Total number of RPCs started on the server.",
-            &started,
-        );
-        text.labelled(
-            "grpc_server_msg_received_total",
-            "counter",
-            "Total number of RPC stream messages received on the server.",
-            &received,
-        );
-        text.labelled(
-            "grpc_server_msg_sent_total",
-            "counter",
-            "Total number of gRPC stream messages sent by the server.",
-            &sent,
-        );
-        let handled: Vec<(String, u64)> = methods
-            .iter()
-            .flat_map(|method| {
-                (0..CODES as i32).map(move |code| {
-                    let count = self.of(method).handled[code as usize].load(Ordering::Relaxed);
-                    let name = Code::from_number(code).name();
-                    (format!("grpc_code=\"{name}\",{}", labels(method)), count)
-                })
-            })
-            .collect();
-        text.labelled(
-            "grpc_server_handled_total",
-            "counter",
-            "Total number of RPCs completed on the server, regardless of success or failure.",
-            &handled,
-        );
-        let bytes = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        text.counter(
-            "etcd_network_client_grpc_received_bytes_total",
-            "The total number of bytes received from grpc clients.",
-            bytes(&self.received_bytes),
-        );
-        text.counter(
-            "etcd_network_client_grpc_sent_bytes_total",
-            "The total number of bytes sent to grpc clients.",
-            bytes(&self.sent_bytes),
-        );
-        let clients: Vec<(String, u64)> = self
-            .versions
-            .0
-            .iter()
-            .filter_map(OnceLock::get)
-            .flat_map(|(version, unary, stream)| {
-                // The client's text must not end the label.
-                let version = version.replace(['"', '\\', '\n'], "?");
-                [("unary", unary), ("stream", stream)].map(|(kind, count)| {
-                    (format!("client_api_version=\"{version}\",type=\"{kind}\""), bytes(count))
-                })
-            })
-            .filter(|(_, count)| *count > 0)
-            .collect();
-        text.labelled(
-            "etcd_server_client_requests_total",
-            "counter",
-            "The total number of client requests per client version.",
-            &clients,
-        );
+        let methods = methods.to_vec();
+        Computed::of(self)
+            .counters(
+                "grpc_server_started_total",
+                "Total number of RPCs started on the server.",
+                LABELS,
+                by_method(|counters| &counters.started),
+            )
+            .counters(
+                "grpc_server_msg_received_total",
+                "Total number of RPC stream messages received on the server.",
+                LABELS,
+                by_method(|counters| &counters.received),
+            )
+            .counters(
+                "grpc_server_msg_sent_total",
+                "Total number of gRPC stream messages sent by the server.",
+                LABELS,
+                by_method(|counters| &counters.sent),
+            )
+            .counters(
+                "grpc_server_handled_total",
+                "Total number of RPCs completed on the server, regardless of success or failure.",
+                ["grpc_code", "grpc_method", "grpc_service", "grpc_type"],
+                move |calls, series| {
+                    for method in &methods {
+                        for (code, count) in (0..).zip(&calls.of(method).handled) {
+                            let code = Code::from_number(code).name();
+                            let count = count.load(Ordering::Relaxed);
+                            series
+                                .add([&code, &method.name, &method.service, &kind(method)], count);
+                        }
+                    }
+                },
+            )
+            .counter(
+                "etcd_network_client_grpc_received_bytes_total",
+                "The total number of bytes received from grpc clients.",
+                |calls| calls.received_bytes.load(Ordering::Relaxed),
+            )
+            .counter(
+                "etcd_network_client_grpc_sent_bytes_total",
+                "The total number of bytes sent to grpc clients.",
+                |calls| calls.sent_bytes.load(Ordering::Relaxed),
+            )
+            .counters(
+                "etcd_server_client_requests_total",
+                "The total number of client requests per client version.",
+                ["client_api_version", "type"],
+                |calls, series| calls.versions.add_to(series),
+            )
+            .register(registry);
     }
 
-    /// Writes the durations of calls, for `--metrics=extensive`.
-    pub(crate) fn write_took(&self, text: &mut Text, methods: &[&Method]) {
-        text.histograms(
-            "grpc_server_handling_seconds",
-            "Histogram of response latency (seconds) of gRPC that had been application-level handled by the server.",
-            methods.iter().map(|method| (labels(method), &self.of(method).took)),
-        );
+    /// Declares the durations of calls, for `--metrics=extensive`.
+    pub(crate) fn declare_durations(
+        self: &Arc<Self>,
+        methods: &[&'static Method],
+        registry: &mut Registry,
+    ) {
+        let methods = methods.to_vec();
+        Computed::of(self)
+            .histograms(
+                "grpc_server_handling_seconds",
+                "Histogram of response latency (seconds) of gRPC that had been application-level handled by the server.",
+                LABELS,
+                move |calls, series| {
+                    for method in &methods {
+                        series.add(
+                            [&method.name, &method.service, &kind(method)],
+                            &calls.of(method).took,
+                        );
+                    }
+                },
+            )
+            .register(registry);
     }
 
     fn of(&self, method: &Method) -> &Counters {
@@ -219,14 +241,13 @@ impl CallMetrics {
     }
 }
 
-fn labels(method: &Method) -> String {
-    let Method { service, name, .. } = method;
-    let kind = match method.kind {
+/// The value of the label `grpc_type`.
+fn kind(method: &Method) -> &'static str {
+    match method.kind {
         Kind::Unary => "unary",
         Kind::ServerStream => "server_stream",
         Kind::BidiStream => "bidi_stream",
-    };
-    format!("grpc_method=\"{name}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"")
+    }
 }
 
 /// A call between its start and its end. If it is dropped before [`CountedCall::end`], the client has
@@ -300,14 +321,14 @@ mod tests {
 
     #[test]
     fn a_client_cannot_fill_memory_with_versions_nor_break_the_text() {
-        let metrics = CallMetrics::default();
+        let metrics = Arc::new(CallMetrics::default());
         for number in 0..2 * CLIENT_VERSIONS_MAX {
             let version = metrics.versions.find(Some(&format!("{number}\"}} 1\n")));
             metrics.versions.count(version, true);
         }
-        let mut text = Text::default();
-        metrics.write(&mut text, &[]);
-        let text = text.finish();
+        let mut registry = Registry::default();
+        metrics.declare_metrics(&[], &mut registry);
+        let text = registry.text();
         let clients =
             text.lines().filter(|line| line.starts_with("etcd_server_client_requests_total{"));
         assert_eq!(clients.clone().count(), CLIENT_VERSIONS_MAX);
@@ -318,20 +339,21 @@ mod tests {
 
     #[test]
     fn a_duration_is_counted_in_all_buckets_above_it() {
-        let metrics = CallMetrics::default();
-        let method = Method {
+        let metrics = Arc::new(CallMetrics::default());
+        let method = &Method {
             service: "etcdserverpb.Lease",
             name: "LeaseLeases",
             kind: Kind::Unary,
             index: 0,
         };
         for millis in [5, 6, 10_001] {
-            metrics.of(&method).took.observe(Duration::from_millis(millis));
+            metrics.of(method).took.observe(Duration::from_millis(millis));
         }
-        let mut text = Text::default();
-        metrics.write_took(&mut text, &[&method]);
-        let text = text.finish();
-        let labels = labels(&method);
+        let mut registry = Registry::default();
+        metrics.declare_durations(&[method], &mut registry);
+        let text = registry.text();
+        let labels =
+            r#"grpc_method="LeaseLeases",grpc_service="etcdserverpb.Lease",grpc_type="unary""#;
         for (suffix, le, value) in [
             ("_bucket", ",le=\"0.005\"", "1"),
             ("_bucket", ",le=\"0.01\"", "2"),

@@ -10,7 +10,7 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::request_op::Request;
 use bytes::Bytes;
 use http::HeaderMap;
-use metrics::Text;
+use metrics::{Computed, Registry};
 use telemetry::trace::Value::{Bool, Int};
 use telemetry::trace::{self, Attribute, Span, Value};
 
@@ -184,16 +184,18 @@ pub(crate) fn lease_renew(request: &pb::LeaseKeepAliveRequest) -> Child {
     Some(("lease_renew", vec![("id", Int(request.id))]))
 }
 
-/// Writes the metrics.
-pub(crate) fn write(text: &mut Text) {
-    text.counter(
-        "quorate_tracing_spans_sent_total",
-        "Spans that the collector has accepted.",
-        trace::spans_sent(),
-    );
-    text.counter(
-        "quorate_tracing_spans_dropped_total",
-        "Spans that were lost because the collector was too slow or their export failed.",
-        trace::spans_dropped(),
-    );
+/// Declares the metrics.
+pub(crate) fn declare_metrics(registry: &mut Registry) {
+    Computed::new(|| Some(()))
+        .counter(
+            "quorate_tracing_spans_sent_total",
+            "Spans that the collector has accepted.",
+            |()| trace::spans_sent(),
+        )
+        .counter(
+            "quorate_tracing_spans_dropped_total",
+            "Spans that were lost because the collector was too slow or their export failed.",
+            |()| trace::spans_dropped(),
+        )
+        .register(registry);
 }

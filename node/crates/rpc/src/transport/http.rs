@@ -8,6 +8,7 @@ mod exposition;
 mod health;
 pub(crate) mod over_http2;
 pub(crate) mod response;
+pub(crate) mod scrape;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -17,10 +18,8 @@ use self::health::{LIVEZ, READYZ};
 use self::response::{JSON, error, method_not_allowed, plain};
 use crate::call::context::Context;
 use crate::config::{Config, Serves};
-use crate::handlers::usage;
 use crate::limits::connections::Connection;
 use crate::methods;
-use crate::observation::spans;
 
 /// The prefix of the paths of profiles.
 const PROFILES: &str = "/debug/pprof/";
@@ -123,7 +122,7 @@ async fn metrics_or_health(
     match path {
         "/health" | "/livez" | "/readyz" if !get => method_not_allowed(),
         "/health" => health::health(context, query).await,
-        "/metrics" => exposition::response(request.headers(), metrics(context)).await,
+        "/metrics" => exposition::response(request.headers(), scrape::text(context)).await,
         "/livez" => health::checks(context, "livez", LIVEZ, query).await,
         "/readyz" => health::checks(context, "readyz", READYZ, query).await,
         _ => match health::single_check(path) {
@@ -132,33 +131,6 @@ async fn metrics_or_health(
             None => error(StatusCode::NOT_FOUND, "404 page not found"),
         },
     }
-}
-
-/// The text of `/metrics`.
-fn metrics(context: &Context) -> String {
-    let shared = &context.shared;
-    let scrape = shared.http_metrics.begin_scrape();
-    let methods = methods::all();
-    let mut text = metrics::Text::default();
-    shared.call_metrics.write(&mut text, &methods);
-    shared.connections.write(&mut text);
-    shared.limits.write(&mut text);
-    text.gauge(
-        "quorate_auth_passwords_waiting",
-        "Passwords of logins and of new users that wait for their hash.",
-        context.member.passwords_waiting(),
-    );
-    shared.memory.write(&mut text, context.member.state.get().mvcc.watch_hub());
-    shared.memory.unread.write(&mut text);
-    scrape.write(&mut text);
-    spans::write(&mut text);
-    shared.http_metrics.write_profiles(&mut text);
-    usage::write(context, &mut text);
-    audit::write_metrics(context.member.audit.as_deref(), &mut text);
-    if context.config.extensive_metrics {
-        shared.call_metrics.write_took(&mut text, &methods);
-    }
-    context.member.metrics_text() + &text.finish()
 }
 
 /// `/version` (etcd `etcdhttp/version.go`)

@@ -1,7 +1,6 @@
 //! The warning that old revisions will fill the quota, because nothing compacts them.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::background::pace;
@@ -46,7 +45,7 @@ pub(super) async fn run(member: Arc<Member>, quota: u64) {
         let now = sample(&member);
         let left = forecast.time_left(now);
         let seconds = left.map_or(0, |left| left.as_secs().max(1));
-        member.stats.history_full_seconds.store(seconds, Ordering::Relaxed);
+        member.stats.history_full_seconds.set(i64::try_from(seconds).unwrap_or(i64::MAX));
         if let Some(left) = left.filter(|_| now.at >= next_line) {
             next_line = now.at + (left / 2).clamp(12 * SAMPLE_INTERVAL, LOG_INTERVAL);
             tracing::warn!(

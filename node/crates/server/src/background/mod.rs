@@ -17,7 +17,6 @@ mod signs;
 mod versions;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
@@ -275,7 +274,7 @@ async fn revoke(member: &Member, raft_client: &RaftClient, id: LeaseId, term: u6
     });
     match member.propose_here(raft_client, request, term).await {
         Ok(_) => {
-            member.stats.leases_expired.fetch_add(1, Ordering::Relaxed);
+            member.stats.leases_expired.inc();
             if let Some(log) = audit {
                 log.add_own("LeaseExpired", &audit::subjects::lease(id.0), Default::default());
             }

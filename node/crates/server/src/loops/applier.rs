@@ -23,7 +23,6 @@ pub(crate) mod storage_version;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use apply::Response;
@@ -238,7 +237,7 @@ impl ApplierLoop {
         };
         self.stats.count_apply(request, success, took);
         if took > self.warning {
-            self.stats.slow_apply.fetch_add(1, Ordering::Relaxed);
+            self.stats.slow_apply.inc();
             log_lines::slow(entry, outcome, took, self.warning);
         }
         if !success && let Some(suppressed) = self.failed_requests.line(Instant::now()) {
@@ -303,9 +302,9 @@ impl ApplierLoop {
 
     fn install(&mut self, snapshot: &Snapshot) -> Result<(), String> {
         let in_progress = &self.stats.applying_snapshot;
-        in_progress.store(1, Ordering::Relaxed);
+        in_progress.set(1);
         let applied = self.snapshots.install(&mut self.applier, snapshot, &self.state)?;
-        in_progress.store(0, Ordering::Relaxed);
+        in_progress.set(0);
         self.v2_keys = V2Keys::after(&self.applier.cluster().get(), snapshot, &[]);
         self.lifecycle.set_has_v2_keys(!self.v2_keys.is_empty());
         // The snapshot may replace the entry that sets the cluster version.

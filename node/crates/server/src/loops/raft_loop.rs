@@ -287,10 +287,10 @@ impl RaftLoop {
                     continue;
                 }
                 Err(failure) => {
-                    self.stats.read_indexes_failed.fetch_add(1, Ordering::Relaxed);
+                    self.stats.read_indexes_failed.inc();
                     // The leader's reply was late, or too many rounds wait: etcd counts both as
                     // slow.
-                    self.stats.slow_read_indexes.fetch_add(1, Ordering::Relaxed);
+                    self.stats.slow_read_indexes.inc();
                     Err(match failure {
                         ReadFailure::TimedOut => api::Error::Timeout,
                         ReadFailure::TooMany => api::Error::TooManyRequests,
@@ -326,9 +326,7 @@ impl RaftLoop {
             self.background.fetch(fetch);
         }
         if !effects.refused.is_empty() {
-            self.stats
-                .raft_messages_rejected
-                .fetch_add(effects.refused.len() as u64, Ordering::Relaxed);
+            self.stats.raft_messages_rejected.inc_by(effects.refused.len() as u64);
         }
         for refused in effects.refused.drain(..) {
             // The reconfiguration check has already logged its numbers.

@@ -1,7 +1,6 @@
 //! The verdict on this member's health, for probes, `Status`, metrics and peers.
 
 use health::{Cause, Finding, Report, Verdict};
-use metrics::Text;
 
 use crate::member::Member;
 
@@ -36,28 +35,5 @@ impl Member {
             finding
         }));
         Verdict::new(disks, self.health.service())
-    }
-
-    pub(super) fn write_health_metrics(&self, text: &mut Text) {
-        let verdict = self.verdict();
-        let series =
-            |cause: &Cause| (format!("cause=\"{}\"", cause.name()), u64::from(verdict.has(*cause)));
-        let causes: Vec<(String, u64)> = Cause::ALL.iter().map(series).collect();
-        text.labelled(
-            "quorate_health_finding",
-            "gauge",
-            "1 while the verdict of this member on its health has this cause, otherwise 0.",
-            &causes,
-        );
-        text.gauge(
-            "quorate_withdrawn",
-            "1 while this member sends its clients to the others, otherwise 0.",
-            u8::from(verdict.service.is_withdrawn()),
-        );
-        text.gauge(
-            "quorate_wal_write_running_seconds",
-            "For how long the running write of the log has not returned; 0 if there is none.",
-            self.wal_metrics.activity.running_for().unwrap_or_default().as_secs_f64(),
-        );
     }
 }

@@ -1,7 +1,6 @@
 //! Lease renewals and queries. They do not go through the log but to the leader, through its peer
 //! port if it is another member (etcd `LeaseRenew`, `LeaseTimeToLive`).
 
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
@@ -153,8 +152,7 @@ impl Member {
                 Renewal::Renewed(seconds) => {
                     // After the renewal, so that the lease cannot expire during a slow confirmation.
                     self.confirm_renewal(raft_client, term, arrived).await?;
-                    let renewed = &self.stats.leases_renewed;
-                    renewed.fetch_add(1, Ordering::Relaxed);
+                    self.stats.leases_renewed.inc();
                     return Ok(seconds);
                 }
                 Renewal::Expired => {

@@ -16,7 +16,7 @@ mod timeout_reason;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
@@ -348,7 +348,7 @@ impl Member {
         describe: impl FnOnce() -> (String, Result<String, String>),
     ) {
         if took > self.config.requests.warning_apply_duration {
-            self.stats.slow_apply.fetch_add(1, Ordering::Relaxed);
+            self.stats.slow_apply.inc();
             let (request, result) = describe();
             tracing::warn!(
                 ?took,

@@ -2,3 +2,4 @@
 
 pub(crate) mod process;
 pub(crate) mod stats;
+pub(crate) mod unmeasured;

@@ -1,10 +1,13 @@
-//! The metrics of this process from `/proc`: CPU time, memory, open files, network.
+//! The metrics of this process: CPU time, memory, open files, network.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use health::signs::LogOutput;
-use metrics::Text;
+use metrics::{Computed, Registry};
+use procfs::FromRead as _;
+use procfs::process::{Process, Stat};
+use rustix::process::{Resource, getrlimit};
 
 static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 
@@ -26,78 +29,96 @@ pub(crate) fn log_counters() -> (Vec<LogOutput>, u64) {
     (outputs, DROPPED_LOG_LINES.load(Ordering::Relaxed))
 }
 
-/// Writes the metrics of the process.
-pub(crate) fn write(text: &mut Text) {
-    text.counter(
-        "quorate_log_lines_dropped_total",
-        "Log lines that an output did not get, because it was not read in time or could not be written.",
-        DROPPED_LOG_LINES.load(Ordering::Relaxed),
-    );
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The name in parentheses may contain spaces, so the fields are counted after it.
-    let fields: Vec<&str> =
-        stat.rsplit_once(')').map_or(Vec::new(), |(_, rest)| rest.split_whitespace().collect());
-    let field = |n: usize| fields.get(n).and_then(|f| f.parse::<u64>().ok()).unwrap_or(0);
-    // utime and stime. A tick is 1/100 s on every Linux that Rust's gnu target supports.
-    let cpu = (field(11) + field(12)) as f64 / 100.0;
-    text.plain(
-        "process_cpu_seconds_total",
-        "counter",
-        "Total user and system CPU time spent in seconds.",
-        cpu,
-    );
-    // As in the client library of Prometheus: the boot time plus ticks since then.
-    text.gauge(
-        "process_start_time_seconds",
-        "Start time of the process since unix epoch in seconds.",
-        boot_time().unwrap_or(0.0) + field(19) as f64 / 100.0,
-    );
-    text.gauge(
-        "process_virtual_memory_max_bytes",
-        "Maximum amount of virtual memory available in bytes.",
-        address_space_max(),
-    );
-    let (received, sent) = network_bytes();
-    text.counter(
-        "process_network_receive_bytes_total",
-        "Number of bytes received by the process over the network.",
-        received,
-    );
-    text.counter(
-        "process_network_transmit_bytes_total",
-        "Number of bytes sent by the process over the network.",
-        sent,
-    );
-    text.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.", field(20));
-    let resident = field(21) * platform::page_size() as u64;
-    text.gauge("process_resident_memory_bytes", "Resident memory size in bytes.", resident);
-    let open = open_files();
-    let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
-    let limit = limits
-        .lines()
-        .find(|line| line.starts_with("Max open files"))
-        .and_then(|line| line.split_whitespace().nth(3))
-        .and_then(|soft| soft.parse::<u64>().ok())
-        .unwrap_or(0);
-    text.gauge("process_open_fds", "Number of open file descriptors.", open);
-    text.gauge("process_max_fds", "Maximum number of open file descriptors.", limit);
-    text.gauge("os_fd_used", "The number of used file descriptors.", open);
-    text.gauge("os_fd_limit", "The file descriptor limit.", limit);
+/// Declares the metrics of the process. Those from `/proc` are zero where it cannot be read.
+pub(crate) fn declare(registry: &mut Registry) {
+    Computed::new(|| Some(Usage::read().unwrap_or_default()))
+        .counter(
+            "process_cpu_seconds_total",
+            "Total user and system CPU time spent in seconds.",
+            |usage| usage.cpu_seconds,
+        )
+        .gauge(
+            "process_start_time_seconds",
+            "Start time of the process since unix epoch in seconds.",
+            |usage| usage.start_seconds,
+        )
+        .gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.", |usage| {
+            usage.virtual_bytes
+        })
+        .gauge("process_resident_memory_bytes", "Resident memory size in bytes.", |usage| {
+            usage.resident_bytes
+        })
+        .gauge("process_open_fds", "Number of open file descriptors.", |usage| usage.open_files)
+        .gauge("os_fd_used", "The number of used file descriptors.", |usage| usage.open_files)
+        .register(registry);
+    Computed::new(|| Some(network_bytes()))
+        .counter(
+            "process_network_receive_bytes_total",
+            "Number of bytes received by the process over the network.",
+            |(received, _)| *received,
+        )
+        .counter(
+            "process_network_transmit_bytes_total",
+            "Number of bytes sent by the process over the network.",
+            |(_, sent)| *sent,
+        )
+        .register(registry);
+    Computed::new(|| Some(()))
+        .gauge(
+            "process_virtual_memory_max_bytes",
+            "Maximum amount of virtual memory available in bytes.",
+            |()| soft_limit(Resource::As),
+        )
+        .gauge("process_max_fds", "Maximum number of open file descriptors.", |()| {
+            soft_limit(Resource::Nofile)
+        })
+        .gauge("os_fd_limit", "The file descriptor limit.", |()| soft_limit(Resource::Nofile))
+        .counter(
+            "quorate_log_lines_dropped_total",
+            "Log lines that an output did not get, because it was not read in time or could not be written.",
+            |()| DROPPED_LOG_LINES.load(Ordering::Relaxed),
+        )
+        .register(registry);
 }
 
-/// The soft limit of the address space. As in the client library of Prometheus, it is the largest
-/// number if there is no limit.
-fn address_space_max() -> u64 {
-    let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
-    limits
-        .lines()
-        .find(|line| line.starts_with("Max address space"))
-        .and_then(|line| line.split_whitespace().nth(3))
-        .and_then(|soft| soft.parse().ok())
-        .unwrap_or(u64::MAX)
+/// The resources that this process uses.
+#[derive(Default)]
+struct Usage {
+    cpu_seconds: f64,
+    /// Since the epoch.
+    start_seconds: f64,
+    virtual_bytes: u64,
+    resident_bytes: u64,
+    open_files: usize,
 }
 
-/// Bytes received and sent in the network namespace of this process.
+impl Usage {
+    fn read() -> procfs::ProcResult<Self> {
+        // First a plain file: the simulated kernel has no `/proc/self`, and stops at the system calls
+        // with which `Process` opens the directory.
+        let stat = Stat::from_file("/proc/self/stat")?;
+        let seconds = |ticks: u64| ticks as f64 / procfs::ticks_per_second() as f64;
+        // `boot_time_secs` reads `/proc/stat`, which is slow with many cores, once for each thread.
+        let boot_seconds = procfs::boot_time_secs().unwrap_or(0) as f64;
+        let open_files = Process::myself().and_then(|process| process.fd_count()).unwrap_or(0);
+        Ok(Self {
+            cpu_seconds: seconds(stat.utime + stat.stime),
+            start_seconds: boot_seconds + seconds(stat.starttime),
+            virtual_bytes: stat.vsize,
+            resident_bytes: stat.rss * procfs::page_size(),
+            // Without the descriptor of `Process` itself.
+            open_files: open_files.saturating_sub(1),
+        })
+    }
+}
+
+/// As in Go's client library, it is the largest number if there is no limit.
+fn soft_limit(resource: Resource) -> u64 {
+    getrlimit(resource).current.unwrap_or(u64::MAX)
+}
+
+/// Bytes received and sent in the network namespace of this process. `procfs` has no reader for this
+/// file.
 fn network_bytes() -> (u64, u64) {
     let text = std::fs::read_to_string("/proc/self/net/netstat").unwrap_or_default();
     let mut lines = text.lines().filter(|line| line.starts_with("IpExt:"));
@@ -109,27 +130,4 @@ fn network_bytes() -> (u64, u64) {
         values.split_whitespace().nth(at)?.parse().ok()
     };
     (of("InOctets").unwrap_or(0), of("OutOctets").unwrap_or(0))
-}
-
-/// Seconds since the epoch. Read once: for this file the kernel sums up all interrupts of all cores,
-/// while a serving thread waits.
-fn boot_time() -> Option<f64> {
-    static SECONDS: OnceLock<f64> = OnceLock::new();
-    if let Some(seconds) = SECONDS.get() {
-        return Some(*seconds);
-    }
-    let stat = std::fs::read_to_string("/proc/stat").ok()?;
-    let seconds = stat.lines().find_map(|line| line.strip_prefix("btime "))?;
-    let seconds = seconds.parse().ok()?;
-    Some(*SECONDS.get_or_init(|| seconds))
-}
-
-/// Since Linux 6.2 the size of the directory is the number. To list it takes a step for each
-/// connection.
-fn open_files() -> usize {
-    const DIRECTORY: &str = "/proc/self/fd";
-    match std::fs::metadata(DIRECTORY) {
-        Ok(directory) if directory.len() > 0 => directory.len() as usize,
-        _ => std::fs::read_dir(DIRECTORY).map_or(0, Iterator::count),
-    }
 }

@@ -73,7 +73,7 @@ impl Inbound {
         });
         let rejected = before - message.entries.len();
         if rejected > 0 {
-            self.stats.proposals_rejected.fetch_add(rejected as u64, Ordering::Relaxed);
+            self.stats.proposals_rejected.inc_by(rejected as u64);
         }
         rejected < before
     }

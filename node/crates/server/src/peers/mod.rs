@@ -4,7 +4,7 @@
 
 pub(crate) mod changes_to_test;
 pub(crate) mod inbound;
-mod metrics;
+pub(crate) mod metrics;
 pub(crate) mod outbound;
 pub(crate) mod repair;
 mod serving;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -48,7 +47,7 @@ impl Outbound for RaftOutbound {
         if !messages.is_empty() {
             let late = self.heartbeats.late(&messages, Instant::now());
             if late > 0 {
-                self.stats.heartbeat_send_failures.fetch_add(late, Ordering::Relaxed);
+                self.stats.heartbeat_send_failures.inc_by(late);
             }
             self.handle.send(messages);
         }

@@ -36,7 +36,7 @@ use crate::reconfig_check::terms::{Proposed, Terms};
 use crate::state::CurrentState;
 use crate::state::peer_diagnostics::PeerDiagnostics;
 use crate::state::progress::RaftProgress;
-use metrics::Text;
+use metrics::Computed;
 
 /// Used by the raft loop and by the requests of clients.
 pub struct ReconfigChecker {
@@ -214,24 +214,21 @@ impl ReconfigChecker {
         self.may_log()
     }
 
-    /// Writes the number of checks by their result.
-    pub(crate) fn write_metrics(&self, text: &mut Text) {
-        let mut values = Vec::new();
-        for (outcome, counts) in Outcome::ALL.into_iter().zip(&self.counts) {
-            let (answer, reason) = outcome.labels();
-            for (forwarded, count) in [false, true].into_iter().zip(counts) {
-                values.push((
-                    format!("answer=\"{answer}\",reason=\"{reason}\",forwarded=\"{forwarded}\""),
-                    count.load(Ordering::Relaxed),
-                ));
-            }
-        }
-        text.labelled(
+    /// Declares the number of checks by their result.
+    pub(crate) fn metrics(checker: Computed<Arc<Self>>) -> Computed<Arc<Self>> {
+        checker.counters(
             "quorate_membership_checks_total",
-            "counter",
             "Membership steps checked by this member, by the answer of the strict reconfiguration check, the reason of a rejection, and whether an etcd member forwarded the step.",
-            &values,
-        );
+            ["answer", "reason", "forwarded"],
+            |checker, series| {
+                for (outcome, counts) in Outcome::ALL.into_iter().zip(&checker.counts) {
+                    let (answer, reason) = outcome.labels();
+                    for (forwarded, count) in [false, true].into_iter().zip(counts) {
+                        series.add([&answer, &reason, &forwarded], count.load(Ordering::Relaxed));
+                    }
+                }
+            },
+        )
     }
 
     /// Rejects a change if the membership is not the one that the client expects.

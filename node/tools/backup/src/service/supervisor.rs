@@ -39,7 +39,8 @@ pub(super) fn run(flags: &Flags, rules: &Rules, listen: Option<SocketAddr>) -> R
         Arc::new(Mutex::new(Gauges { observed: Some(Instant::now()), ..Gauges::default() }));
     if let Some(address) = listen {
         let gauges = gauges.clone();
-        http::serve(address, gauges::CONTENT_TYPE, move || gauges.lock().text())?;
+        let registry = gauges::registry(move || gauges.lock().clone());
+        http::serve(address, gauges::CONTENT_TYPE, move || registry.text())?;
     }
     let mut service = Service {
         flags,

@@ -2,7 +2,6 @@
 //! task. Every case that needs more than that is left to the queue of the stream's `Sender`.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use failpoint::failpoint;
 use mvcc::Mvcc;
@@ -60,8 +59,7 @@ impl Sink for Direct {
         // Neither the applier nor a serving thread may wait for a previous pair. Nothing is sent then.
         let bytes =
             without_disk(|| response.send_encoded(store, context.header(0), bytes_max, send))??;
-        let events = &context.member.stats.events;
-        events.fetch_add(response.event_count() as u64, Ordering::Relaxed);
+        context.member.stats.events.inc_by(response.event_count() as u64);
         Some(bytes)
     }
 

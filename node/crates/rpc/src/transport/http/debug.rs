@@ -65,7 +65,7 @@ pub(super) async fn pprof(context: &Context, name: &str, query: &str) -> Respons
 
 async fn cpu_profile(context: &Context, query: &str) -> Response<Bytes> {
     let reject = |status, reason: String| {
-        context.shared.http_metrics.count_rejected_profile();
+        context.shared.http_metrics.profiles_rejected.inc();
         pprof_error(status, &format!("Could not enable CPU profiling: {reason}"))
     };
     let seconds = servemux::values(query, "seconds").next();

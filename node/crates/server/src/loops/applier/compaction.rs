@@ -20,7 +20,6 @@
 //!   commit (`Member::wait_compacted`).
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use backend::Backend;
@@ -170,8 +169,8 @@ impl Compaction {
         );
         let stats = &self.stats;
         let unix = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
-        stats.compacted_at.store(unix, Ordering::Relaxed);
-        stats.compacted_records.fetch_add(removed as u64, Ordering::Relaxed);
+        stats.compacted_at.set(unix.cast_signed());
+        stats.compacted_records.inc_by(removed as u64);
         stats.compactions.observe(took);
         self.state.compaction_finished(hash.revision);
     }
