@@ -182,20 +182,21 @@ fn cluster(member: &Weak<Member>, registry: &mut Registry) {
                 }
             },
         )
+        .gauge("etcd_debugging_auth_revision", "The current revision of auth store.", |state| {
+            state.auth.revision()
+        })
+        .register(registry);
+    Computed::via(member, |member| member.stats.alarms(&member.state.get().alarms.get(0)))
         .gauges(
             "etcd_debugging_server_alarms",
             "Alarms for every member in cluster. 1 for 'server_id' label with current ID. 2 for 'alarm_type' label with type of this alarm",
             ["alarm_type", "server_id"],
-            |state, series| {
-                for alarm in state.alarms.get(0) {
-                    series
-                        .add([&alarm.alarm().as_str_name(), &format!("{:x}", alarm.member_id)], 1);
+            |alarms, series| {
+                for ((kind, id), is_active) in alarms {
+                    series.add([kind, &format!("{id:x}")], *is_active);
                 }
             },
         )
-        .gauge("etcd_debugging_auth_revision", "The current revision of auth store.", |state| {
-            state.auth.revision()
-        })
         .register(registry);
 }
 

@@ -2,12 +2,19 @@
 //!
 //! Most names are etcd's, so that dashboards and alerts work.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
+use api::etcdserverpb::AlarmMember;
 use apply::Response;
 use metrics::{Computed, Histogram, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry};
+use parking_lot::Mutex;
+
+/// Alarms that keep their series after they are cleared. A client can raise one for any ID; beyond this
+/// number, the series of an alarm ends with it.
+const SEEN_ALARMS_MAX: usize = 64;
 
 /// etcd's names for the types of requests: `ReadonlyTxn`, and those of [`apply::request_type`].
 /// Frequent types are first, because the list is searched from the start.
@@ -147,6 +154,8 @@ pub struct Stats {
     pub(crate) database_saved: Arc<Histogram>,
     stream_failures: IntCounterVec,
     durations: Arc<Durations>,
+    /// The type and the member of each alarm since the start.
+    seen_alarms: Mutex<BTreeSet<(&'static str, u64)>>,
     pub(crate) registry: Registry,
 }
 
@@ -287,6 +296,7 @@ impl Default for Stats {
                 &["API", "Type"],
             ),
             durations: Durations::declare(&mut registry),
+            seen_alarms: Mutex::default(),
             registry,
         }
     }
@@ -308,7 +318,7 @@ impl Drop for RequestTimer<'_> {
 }
 
 impl Stats {
-    /// Counts the leases that an applied entry granted or revoked.
+    /// Counts the leases that an applied entry granted or revoked, and notes its alarms.
     pub(crate) fn count_applied(&self, response: &Response) {
         match response {
             Response::LeaseGrant(grant) => {
@@ -316,8 +326,25 @@ impl Stats {
                 self.lease_ttl.observe(Duration::from_secs(grant.ttl.max(0).cast_unsigned()));
             }
             Response::LeaseRevoke(_) => self.leases_revoked.inc(),
+            Response::Alarm(response) => {
+                let mut seen = self.seen_alarms.lock();
+                for alarm in &response.alarms {
+                    if seen.len() < SEEN_ALARMS_MAX {
+                        seen.insert(alarm_key(alarm));
+                    }
+                }
+            }
             _ => {}
         }
+    }
+
+    /// The type and the member of each alarm, and whether it is active. As in etcd, one that was
+    /// cleared stays, so that its series falls to 0.
+    pub(crate) fn alarms(&self, active: &[AlarmMember]) -> BTreeMap<(&'static str, u64), bool> {
+        let mut alarms: BTreeMap<_, _> =
+            self.seen_alarms.lock().iter().map(|key| (*key, false)).collect();
+        alarms.extend(active.iter().map(|alarm| (alarm_key(alarm), true)));
+        alarms
     }
 
     /// Counts a response to `/health`.
@@ -370,5 +397,27 @@ impl Stats {
     /// of the service, such as `watch` or `lease-keepalive`.
     pub fn count_stream_failure(&self, direction: &'static str, api: &'static str) {
         self.stream_failures.with_label_values(&[api, direction]).inc();
+    }
+}
+
+fn alarm_key(alarm: &AlarmMember) -> (&'static str, u64) {
+    (alarm.alarm().as_str_name(), alarm.member_id)
+}
+
+#[cfg(test)]
+mod tests {
+    use api::etcdserverpb::{AlarmResponse, AlarmType};
+
+    use super::*;
+
+    #[test]
+    fn a_limited_number_of_cleared_alarms_stay_and_every_active_one_is_shown() {
+        let stats = Stats::default();
+        let alarm = |member_id| AlarmMember { member_id, alarm: AlarmType::Nospace.into() };
+        let alarms = (0..1000).map(alarm).collect();
+        stats.count_applied(&Response::Alarm(AlarmResponse { header: None, alarms }));
+        let shown = stats.alarms(&[alarm(1), alarm(999)]);
+        assert_eq!(shown.len(), SEEN_ALARMS_MAX + 1);
+        assert_eq!([0, 1, 999].map(|id| shown[&("NOSPACE", id)]), [false, true, true]);
     }
 }
