@@ -11,7 +11,6 @@ mod limits;
 mod markdown;
 mod metrics;
 mod schema;
-mod source;
 
 use std::fs;
 use std::process::Command;

@@ -110,6 +110,11 @@ fn main() -> ExitCode {
         println!("backup::KEY_BYTES_MIN {}", encryption::KEY_BYTES_MIN);
         return ExitCode::SUCCESS;
     }
+    // Before the file of settings is read, on which the reference must not depend.
+    if arguments.iter().skip(1).eq(["reference", "metrics"]) {
+        print!("{}", service::metrics_reference());
+        return ExitCode::SUCCESS;
+    }
     config_file::load(&program, &arguments).unwrap_or_else(|error| error.exit());
     let arguments = variables::insert(&program, arguments, std::env::vars_os());
     let flags = Flags::parse_from(arguments.unwrap_or_else(|error| error.exit()));
