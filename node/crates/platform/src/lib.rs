@@ -49,7 +49,6 @@ pub use mmap::install_fault_handler;
 pub use open_files::raise_open_files;
 pub use real::RealDisk;
 pub use rng::{RealRng, Rng, SeededRng};
-pub use rustix::param::page_size;
 pub use space::free_bytes;
 pub use tcp::{TcpCounters, tcp_counters};
 pub use time_zone::local_offset_seconds;
