@@ -11,6 +11,7 @@ pub(crate) fn text(arguments: &[String]) -> Result<String> {
     Ok(match arguments.join(" ").as_str() {
         "flags" => flags::text(),
         "limits" => limits::text(),
+        "metrics" => rpc::metrics_reference(),
         topic => bail!("the reference has no topic {topic:?}"),
     })
 }

@@ -60,7 +60,6 @@ pub mod reference;
 mod runtime;
 mod status;
 
-pub use self::metrics::metrics_reference;
 pub use runtime::helm_test::check;
 pub use runtime::run;
 

@@ -137,7 +137,7 @@ impl Metrics {
 }
 
 /// The output of `quorate-operator reference metrics`: all metrics, as Markdown.
-pub fn metrics_reference() -> String {
+pub(crate) fn metrics_reference() -> String {
     Metrics::default().registry.reference()
 }
 

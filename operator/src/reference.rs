@@ -11,6 +11,7 @@ pub fn text(topic: &str) -> Option<String> {
     match topic {
         "flags" => Some(flags()),
         "limits" => Some(limits()),
+        "metrics" => Some(crate::metrics::metrics_reference()),
         _ => None,
     }
 }

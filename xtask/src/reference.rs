@@ -1,6 +1,6 @@
 //! Generates the reference pages in `docs/reference/`, which `cargo xtask bless reference` writes.
 //!
-//! The programs print their flags and limits with the hidden command `reference TOPIC`. These pages
+//! The programs print their flags, limits and metrics with the hidden command `reference TOPIC`. These pages
 //! need a build, so a test compares them. `tidy` compares the others, which come from the CRDs, the
 //! charts and the list of crates.
 
