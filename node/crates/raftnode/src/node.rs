@@ -334,6 +334,12 @@ impl RaftNode {
             self.raw.on_persist_ready(number);
             self.on_raft_change();
         }
+        // The report above is held back while a pending write replaces entries, but the installation
+        // begins now. raft-rs panics if it ends before the snapshot counts as persisted. No write
+        // can replace a snapshot's entries, which are committed.
+        if let Some(snapshot) = &effects.install {
+            self.raw.raft.on_persist_snap(snapshot.index());
+        }
         self.delivery.deliver(Vec::new(), self.writes.durable_commit(), effects);
     }
 
