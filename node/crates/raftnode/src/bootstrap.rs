@@ -10,12 +10,17 @@ use crate::turn::Recovered;
 /// The term of the entries that a bootstrap writes, as in etcd.
 const BOOTSTRAP_TERM: u64 = 1;
 
-/// Checks the recovered state, and returns the initial hard state.
+/// The highest term or index on a disk. It is far above the limit for messages, because a member
+/// may have continued from the highest term or index that a peer can send, and must start again.
+pub(crate) const STORED_MAX: u64 = 3 << 62;
+
+/// Checks the recovered state, and returns the initial hard state. The assertions of this crate and
+/// of raft-rs rely on it: they see nothing of the disk that has not passed here.
 pub(crate) fn check_recovered(recovered: &Recovered) -> Result<HardState, Error> {
     let mut index = recovered.snapshot_index;
     let mut term = recovered.snapshot_term;
     for entry in &recovered.entries {
-        if entry.index != index + 1 || entry.term < term {
+        if Some(entry.index) != index.checked_add(1) || entry.term < term {
             return Err(Error::LogGap {
                 index: entry.index,
                 term: entry.term,
@@ -25,6 +30,16 @@ pub(crate) fn check_recovered(recovered: &Recovered) -> Result<HardState, Error>
         }
         index = entry.index;
         term = entry.term;
+    }
+    let highest_term = term.max(recovered.hard_state.term);
+    if highest_term > STORED_MAX || index > STORED_MAX {
+        return Err(Error::OutOfRange { term: highest_term, last_index: index });
+    }
+    // raft-rs builds its configuration from these lists, and panics if the result differs from them.
+    let ConfState { voters, learners, .. } = &recovered.conf_state;
+    let is_valid = |id: &u64| *id != 0 && !(voters.contains(id) && learners.contains(id));
+    if !voters.is_empty() && !voters.iter().chain(learners).all(is_valid) {
+        return Err(Error::Members { voters: voters.clone(), learners: learners.clone() });
     }
     if recovered.applied < recovered.snapshot_index {
         return Err(Error::AppliedBeforeLog {

@@ -59,6 +59,9 @@
 //!   raft-rs that has changed the term, the role or the leader. The same inputs return the same
 //!   effects.
 //!
+//! Each turn ends with assertions, also in a release build. They rely on `admit.rs` for what peers
+//! send and on `bootstrap.rs` for what the disk holds, so only a bug can violate them (decision 96).
+//!
 //! This crate does not interpret normal entries, decide who may be a member, transport messages, or
 //! write files.
 #![forbid(unsafe_code)]
@@ -146,6 +149,17 @@ pub enum Error {
         after_index: u64,
         after_term: u64,
     },
+    /// A term or an index that raft could not increment.
+    #[error(
+        "the WAL has term {term} and ends at index {last_index}, expected at most {} for both: it is damaged; replace this member by running `quorate repair --force` with its settings",
+        bootstrap::STORED_MAX
+    )]
+    OutOfRange { term: u64, last_index: u64 },
+    /// Voters and learners that raft-rs cannot represent.
+    #[error(
+        "the voters are {voters:x?} and the learners {learners:x?}, expected no ID 0 and no ID in both lists: the database is damaged; replace this member by running `quorate repair --force` with its settings"
+    )]
+    Members { voters: Vec<u64>, learners: Vec<u64> },
     /// The database is behind the snapshot at which the log begins.
     #[error(
         "the database has applied {applied}, but the log begins after the snapshot at {snapshot_index}: restore the database of that snapshot"
