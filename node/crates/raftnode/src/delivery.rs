@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 
-use raft::{RawNode, eraftpb};
+use raft::{Raft, RawNode, eraftpb};
 use raftpb::{Entry, EntryType, Snapshot, convert};
 
 use crate::log::Log;
@@ -53,6 +53,26 @@ impl Delivery {
         self.installing.is_some()
     }
 
+    /// Asserts what holds between two turns.
+    pub(crate) fn assert_invariants(&self, raft: &Raft<Log>) {
+        let Delivery { applied, delivered, .. } = *self;
+        let log = &raft.raft_log;
+        // raft-rs campaigns only without unapplied conf changes, which it finds by its own index.
+        assert_eq!(log.applied, applied, "raft and the applier have different applied indexes");
+        assert!(
+            applied <= delivered && delivered <= log.committed,
+            "{applied} is applied, {delivered} delivered and {} committed",
+            log.committed
+        );
+        // A database that is ahead of the log after a crash prevents the next start. A snapshot
+        // counts as delivered while its record is still being written.
+        assert!(
+            delivered <= log.persisted || self.installing == Some(delivered),
+            "{delivered} is delivered, but only {} is durable",
+            log.persisted
+        );
+    }
+
     /// Returns committed entries for applying. A conf change is only returned when the commit index
     /// that includes it is durable, because other members rely on the applied configuration: a
     /// removed member shuts down when this member has reported that it has applied the removal. If
@@ -70,7 +90,8 @@ impl Delivery {
             if is_conf_change && entry.index > durable_commit {
                 return;
             }
-            debug_assert_eq!(entry.index, self.delivered + 1);
+            // A member that skips or repeats an entry differs from the others from then on.
+            assert_eq!(entry.index, self.delivered + 1, "committed entries are out of order");
             self.delivered = entry.index;
             if is_conf_change {
                 self.conf_results_pending.push_back(entry.index);
@@ -112,6 +133,15 @@ impl Delivery {
             return None;
         }
         let snapshot = convert::snapshot_from_raft(ready.snapshot().clone());
+        // `admit` rejects a snapshot during an installation, and raft-rs ignores one that is not
+        // ahead of the commit index. Either would put an older database over a newer one.
+        assert!(
+            self.installing.is_none() && snapshot.index() > self.delivered,
+            "snapshot {} accepted after {} was delivered, while installing {:?}",
+            snapshot.index(),
+            self.delivered,
+            self.installing
+        );
         raw.mut_store().restore(snapshot.index(), snapshot.term());
         self.installing = Some(snapshot.index());
         self.delivered = snapshot.index();
@@ -128,8 +158,12 @@ impl Delivery {
         );
         self.installing = None;
         self.applied = self.applied.max(index);
-        // The snapshot includes the results of all conf changes before it.
-        self.conf_results_pending.retain(|&pending| pending > index);
+        // The applier works in order, so it has finished all that was delivered before the snapshot.
+        assert!(
+            self.conf_results_pending.front().is_none_or(|&pending| pending > index),
+            "snapshot {index} reported as installed before the result of the conf change at {:?}",
+            self.conf_results_pending.front()
+        );
         raw.mut_store().set_applied(self.applied);
         raw.advance_apply_to(self.applied);
     }

@@ -148,6 +148,28 @@ impl Log {
         self.unapplied_bytes
     }
 
+    /// Asserts what holds between two turns.
+    pub(crate) fn assert_invariants(&self) {
+        // raft-rs reads unapplied entries synchronously, and panics if they are not in memory.
+        assert!(
+            self.compacted < self.memory_first && self.memory_first <= self.applied + 1,
+            "the log is compacted to {} and in memory from {}, but only {} is applied",
+            self.compacted,
+            self.memory_first,
+            self.applied
+        );
+        // Bytes that stayed in this sum would in the end make the member reject all writes.
+        assert!(
+            self.unapplied_bytes <= self.bytes
+                && (self.unapplied_bytes == 0) == (self.applied == self.last()),
+            "{} of {} bytes count as unapplied, with {} of {} entries applied",
+            self.unapplied_bytes,
+            self.bytes,
+            self.applied,
+            self.last()
+        );
+    }
+
     /// Sets the applied index.
     pub(crate) fn set_applied(&mut self, index: u64) {
         let index = index.min(self.last());
@@ -176,10 +198,11 @@ impl Log {
         let Some(first) = entries.first().map(|entry| entry.index) else {
             return;
         };
+        // An applied entry is committed, and `admit` rejects an append that contradicts one.
         assert!(
-            self.memory_first <= first && first <= self.last() + 1,
-            "appending {first} to a log in memory from {} to {}",
-            self.memory_first,
+            self.applied < first && first <= self.last() + 1,
+            "appending {first} to a log that is applied up to {} and ends at {}",
+            self.applied,
             self.last()
         );
         while self.last() >= first {
@@ -193,7 +216,8 @@ impl Log {
         }
         self.entries.reserve(entries.len());
         for entry in entries {
-            debug_assert_eq!(entry.index, self.last() + 1);
+            // Entries are found by their position, so a gap would return others than raft asks for.
+            assert_eq!(entry.index, self.last() + 1, "the entries of the log have a gap");
             if self.runs.back().is_none_or(|run| run.term != entry.term) {
                 self.runs.push_back(TermRun { first: entry.index, term: entry.term });
             }
@@ -222,6 +246,7 @@ impl Log {
         if self.last() == index {
             self.runs.clear();
         }
+        // A peer could not continue from a snapshot that ends before the log begins.
         self.pending.get_mut().snapshots_ready.retain(|peer, snapshot| {
             let usable = snapshot.get_metadata().index >= index;
             if !usable {
@@ -245,7 +270,6 @@ impl Log {
         self.bytes = 0;
         self.applied = index;
         self.unapplied_bytes = 0;
-        self.drop_pending();
     }
 
     /// Whether [`Log::trim`] must be called.

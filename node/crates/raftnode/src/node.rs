@@ -193,6 +193,7 @@ impl RaftNode {
         if let Some(number) = inputs.persisted {
             self.on_persisted(number, effects);
         }
+        // Before the messages, so that their senders are checked against the newest configuration.
         self.on_applier(inputs, effects);
         if let Some(is_fit) = inputs.is_fit_to_lead {
             self.apply_monitor.set_fit(is_fit);
@@ -215,6 +216,8 @@ impl RaftNode {
         {
             self.raw.transfer_leader(peer.0);
         }
+        // After the messages, which may have brought a leader. The forwarded proposals have waited
+        // longer than the own ones.
         self.release_forwarded(effects);
         self.propose(&mut inputs.proposals, effects);
         for tag in inputs.reads.drain(..) {
@@ -228,6 +231,8 @@ impl RaftNode {
             self.reads.log_slow(self.now, self.tick);
             self.reads.expire(self.now, &mut effects.reads);
         }
+        // Before the `Ready`, which would take raft's confirmed reads away, and which must contain
+        // the heartbeats of a new round.
         self.reads.run(&mut self.raw, self.now, effects);
         self.drain_ready(effects);
         if inputs.ticks > 0 {
@@ -235,11 +240,14 @@ impl RaftNode {
         }
         let committed = self.raw.raft.raft_log.committed;
         self.ack_dedup.pass(&mut effects.messages, committed, inputs.ticks > 0);
+        // After the `Ready`, so that the appends of this turn still found their entries in memory.
         if let Some(index) = inputs.compact_to {
             self.compact(index);
         }
         self.trim();
         self.report(effects);
+        self.assert_invariants();
+        self.writes.assert_terms_are_durable(&effects.messages);
         inputs.clear();
     }
 
@@ -340,6 +348,7 @@ impl RaftNode {
         if let Some(snapshot) = &effects.install {
             self.raw.raft.on_persist_snap(snapshot.index());
         }
+        // A conf change may have waited for the commit index in this write.
         self.delivery.deliver(Vec::new(), self.writes.durable_commit(), effects);
     }
 
@@ -348,6 +357,8 @@ impl RaftNode {
     fn on_applier(&mut self, inputs: &Inputs, effects: &mut Effects) {
         let results = &inputs.conf_results;
         let installed = inputs.snapshot_installed;
+        // The inputs of a turn are collected, so results from both sides of the installation can
+        // arrive together.
         let before = results.partition_point(|result| installed.is_some_and(|i| result.index <= i));
         for result in &results[..before] {
             self.apply_conf_result(result, effects);
@@ -380,6 +391,8 @@ impl RaftNode {
             tracing::error!(index = result.index, error, "conf change without effect");
             return;
         }
+        // Absence from the configuration is not enough: a joining member applies the changes from
+        // before its own addition.
         let is_member = self.raw.raft.prs().get(self.raw.raft.id).is_some();
         let is_own_removal = result.change.as_ref().is_some_and(|change| {
             change.change_type == i32::from(raftpb::ConfChangeType::ConfChangeRemoveNode)
@@ -415,6 +428,7 @@ impl RaftNode {
         for context in contexts {
             self.raw.on_entries_fetched(context);
         }
+        // Kept for later, these entries would be memory that no limit counts.
         self.raw.mut_store().drop_fetched();
     }
 
@@ -425,6 +439,8 @@ impl RaftNode {
         }
         let mut checked = Vec::with_capacity(entries.len());
         for (index, entry) in (from..).zip(entries) {
+            // The terms in memory are the reference. An entry that the WAL has overwritten, or that
+            // is damaged there, would otherwise be committed on a follower.
             if entry.index != index || self.term_of(index) != Some(entry.term) {
                 tracing::error!(
                     index,
@@ -524,6 +540,7 @@ impl RaftNode {
             too_many_unapplied: self.too_many_unapplied(),
         };
         admit(&message, &self.raw.raft, view)?;
+        // Only members, or any sender could make this map grow.
         if self.raw.raft.prs().get(message.from).is_some() {
             self.contacts.insert(message.from, self.now);
         }
@@ -601,6 +618,7 @@ impl RaftNode {
         let entries = std::mem::take(&mut message.entries);
         for entry in entries {
             if let Ok(Some((change, _))) = raftpb::conf::check_conf_change(&entry) {
+                // Only this entry is dropped: the others are writes of unrelated clients.
                 if self.is_conf_change_pending() {
                     verdict = Err(Refusal::NotNow("an earlier conf change is not applied yet"));
                     continue;
@@ -890,6 +908,8 @@ impl RaftNode {
         let timeout = self.election_ticks + self.rng.below(self.election_ticks);
         raft.set_randomized_election_timeout(timeout as usize);
         if raft.state != StateRole::Leader {
+            // These requests belong to the term that was led. In a later one, the peers have another
+            // progress, and the log may have other entries.
             raft.mut_store().drop_pending();
             self.reads.drop_forwarded();
             if self.commit_monitor.reset() && others_are_quorum(raft) {
@@ -935,6 +955,7 @@ impl RaftNode {
         let mut needed_from = applied + 1;
         if raft.state == StateRole::Leader {
             for (id, progress) in raft.prs().iter() {
+                // A peer that is down, or that gets a snapshot, would hold entries without a use.
                 if *id != raft.id
                     && self.is_connected(*id)
                     && progress.state != ProgressState::Snapshot
@@ -944,6 +965,46 @@ impl RaftNode {
             }
         }
         self.raw.mut_store().trim(applied, needed_from);
+    }
+
+    /// Asserts what holds between two turns. It runs after each one, so it only compares numbers.
+    fn assert_invariants(&self) {
+        let raft = &self.raw.raft;
+        let log = &raft.raft_log;
+        let last = log.last_index();
+        let last_term = log.last_term();
+        // An entry that only raft-rs has is in no write, so it would never become durable.
+        let stored = raft.store().last();
+        assert!(stored == last, "raft's log ends at {last}, but {stored} was returned for writing");
+        assert!(
+            log.committed <= last && log.persisted <= last,
+            "the log ends at {last}, but {} is committed and {} is durable",
+            log.committed,
+            log.persisted
+        );
+        // Voters compare last terms, so an entry from a future term would win elections for a log
+        // that lacks committed entries.
+        assert!(last_term <= raft.term, "entry {last} has term {last_term} in term {}", raft.term);
+        if raft.state == StateRole::Leader {
+            // Without an entry of its term a leader commits nothing, and without its own vote it
+            // could help to elect a second one.
+            assert!(
+                raft.vote == raft.id && last_term == raft.term,
+                "the leader {:x} of term {} has voted for {:x}, and its log ends in term {last_term}",
+                raft.id,
+                raft.term,
+                raft.vote
+            );
+            // It would send its old database to peers whose logs continue the new one.
+            assert!(
+                !self.delivery.is_installing(),
+                "the leader of term {} has not installed its snapshot",
+                raft.term
+            );
+        }
+        raft.store().assert_invariants();
+        self.delivery.assert_invariants(raft);
+        self.reads.assert_invariants();
     }
 
     fn report(&mut self, effects: &mut Effects) {

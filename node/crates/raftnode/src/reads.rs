@@ -96,6 +96,20 @@ impl Reads {
         }
     }
 
+    /// Asserts what holds between two turns.
+    pub(crate) fn assert_invariants(&self) {
+        // A round without reads would never time out, and the waiting reads would stay behind it.
+        // One without a context could not be confirmed.
+        if let Some(round) = &self.round {
+            assert!(
+                !round.readers.is_empty() && (1..=CONTEXTS_MAX).contains(&round.contexts.len()),
+                "a round has {} reads and {} contexts",
+                round.readers.len(),
+                round.contexts.len()
+            );
+        }
+    }
+
     /// Adds a read of this member, or fails it.
     pub(crate) fn add_own(&mut self, tag: u64, is_removed: bool, now: u64, effects: &mut Effects) {
         let failure = if is_removed {
@@ -120,6 +134,9 @@ impl Reads {
             return forward(raft, message, effects);
         }
         let entry = message.entries.pop().expect("checked by `admit`");
+        // A follower in another term may follow a newer leader. Before the first commit of its own
+        // term, this leader's commit index may lack writes that its predecessor has acknowledged.
+        // And only a quorum excludes that the other voters have elected a successor.
         let is_confirmed = entry.term == raft.term
             && raft.commit_to_current_term()
             && raft.prs().has_quorum(&[raft.id, message.from].into_iter().collect());
@@ -170,7 +187,7 @@ impl Reads {
             let target = (raft.term, MemberId(leader));
             match raft.state {
                 // A new leader does not know the commit index before it has committed an entry of
-                // its term.
+                // its term. raft-rs would drop the request, and the reads would wait for the retry.
                 StateRole::Leader if raft.commit_to_current_term() => {
                     let Some(context) = self.request(target, now) else {
                         return;
@@ -209,6 +226,8 @@ impl Reads {
     /// Returns the context for a request that must be sent to this leader now, or `None` if there
     /// is nothing to send. The caller has checked that the leader can respond.
     fn request(&mut self, target: Target, now: u64) -> Option<u64> {
+        // Reads never join an open round: its confirmation may be older than they are, and so lack a
+        // write that was acknowledged before they began.
         if self.round.is_none() {
             if self.waiting.is_empty() {
                 return None;
@@ -407,5 +426,18 @@ mod tests {
         reads.expire(27, &mut results);
         assert_eq!(results.len(), 2);
         assert!(reads.is_empty());
+    }
+
+    #[test]
+    fn a_round_that_is_never_confirmed_has_limits() {
+        let mut reads = reads();
+        reads.add(Reader::Own(0), 0);
+        for retry in 0..100 {
+            reads.request(A, 5 * retry).expect("time to retry");
+            reads.assert_invariants();
+        }
+        let tags = 1..2 * READS_WAITING_MAX as u64;
+        let added = tags.take_while(|tag| reads.add(Reader::Own(*tag), 0));
+        assert_eq!(added.count(), READS_WAITING_MAX - 1);
     }
 }

@@ -78,6 +78,23 @@ impl Writes {
             && self.durable == (raft.term, raft.vote)
     }
 
+    /// Asserts that these outgoing messages are of no term that a crash could undo: a member that
+    /// loses a term can vote in it again, or follow a leader that it has already helped to depose.
+    pub(crate) fn assert_terms_are_durable(&self, messages: &[Message]) {
+        let (term, _) = self.durable;
+        for message in messages {
+            let msg_type = message.msg_type();
+            // A pre-vote is about a term that nobody has entered.
+            let is_pre_vote =
+                matches!(msg_type, MessageType::MsgPreVote | MessageType::MsgPreVoteResp);
+            assert!(
+                is_pre_vote || message.term <= term,
+                "{msg_type:?} of term {} is sent, but only term {term} is durable",
+                message.term
+            );
+        }
+    }
+
     /// Returns the write and the messages of a `Ready` in `effects`, and advances raft. The result
     /// is its committed entries. `snapshot` is the one of this `Ready`.
     pub(crate) fn on_ready(
@@ -97,6 +114,8 @@ impl Writes {
         let mut messages = ready.take_messages();
         messages.append(&mut ready.take_persisted_messages());
 
+        // A commit index can be learned again after a crash, so it is not worth a sync, unless a
+        // conf change waits for it.
         let writes = must_write || moved || self.commits_conf_change(&committed);
         let span = entries.first().zip(entries.last());
         let span = span.map(|(first, last)| (first.index, last.index));
@@ -133,6 +152,7 @@ impl Writes {
         );
         let mut last = None;
         let mut last_entry = self.unreported_entry;
+        // An item that writes nothing gets no report of its own, and ends with the write before it.
         while let Some(write) = self.pending.front()
             && (write.number <= number || !write.writes)
         {
@@ -172,7 +192,7 @@ impl Writes {
             return;
         }
         self.commit_unwritten = false;
-        self.written = hard_state_of(raft);
+        self.set_written(hard_state_of(raft));
         let persist = effects.persist.get_or_insert_default();
         persist.number = self.number;
         persist.hard_state = Some(self.written);
@@ -191,7 +211,7 @@ impl Writes {
         persist.must_sync = true;
         if hard_state != self.written {
             persist.hard_state = Some(hard_state);
-            self.written = hard_state;
+            self.set_written(hard_state);
         }
         if snapshot.is_some() {
             persist.snapshot = snapshot;
@@ -200,6 +220,18 @@ impl Writes {
         persist.entries.extend(written);
         raw.mut_store().append(entries);
         self.commit_unwritten = false;
+    }
+
+    fn set_written(&mut self, next: HardState) {
+        // A lower term or a second vote allows two leaders in a term, and a lower commit index lets
+        // an applied entry be overwritten.
+        let last = self.written;
+        let keeps_vote = next.term == last.term && (last.vote == 0 || next.vote == last.vote);
+        assert!(
+            (next.term > last.term || keeps_vote) && next.commit >= last.commit,
+            "{next:?} is written after {last:?}"
+        );
+        self.written = next;
     }
 
     /// Returns the messages that can be sent now, and keeps the others until this write and all

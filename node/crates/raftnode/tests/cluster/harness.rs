@@ -369,6 +369,15 @@ impl Cluster {
         self.settle();
     }
 
+    /// Completes the oldest pending write of a slow disk, without a turn.
+    pub(crate) fn sync_one(&mut self, id: u64) {
+        let node = self.node(id);
+        if let Some(persist) = node.unwritten.pop_front() {
+            node.disk.write(&persist);
+            node.inputs.persisted = Some(persist.number);
+        }
+    }
+
     /// Continues to apply entries.
     pub(crate) fn resume_apply(&mut self, id: u64) {
         self.node(id).cannot_apply = false;
@@ -461,8 +470,11 @@ impl Cluster {
             }
         }
         if let Some(snapshot) = effects.install {
+            // An applier finishes its earlier jobs first.
+            for entry in node.unapplied.drain(..) {
+                node.inputs.conf_results.extend(node.machine.apply(&entry));
+            }
             node.machine = Machine::from_snapshot(&snapshot);
-            node.unapplied.clear();
             node.inputs.snapshot_installed = Some(snapshot.index());
             trace.push(format!("n{id} installs snapshot {}", snapshot.index()));
         }
