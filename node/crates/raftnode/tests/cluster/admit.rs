@@ -64,6 +64,8 @@ fn random_messages_in_every_role_do_not_panic() {
             }
         }
         roles[cluster.node(at).raft.status().role as usize] += 1;
+        cluster.node(at).slow_disk |= rng.one_in(3);
+        cluster.node(at).cannot_apply = rng.one_in(5);
         for _ in 0..MESSAGES {
             let message = random_message(&mut rng, &mut cluster, at);
             let node = cluster.node(at);
@@ -78,18 +80,24 @@ fn random_messages_in_every_role_do_not_panic() {
                 let data = b"x=y".to_vec().into();
                 cluster.propose(at, raftnode::Payload::Data(data));
             }
-            if rng.one_in(4) {
-                cluster.sync(at);
-            } else {
-                cluster.turn(at);
+            match rng.below(8) {
+                0 | 1 => cluster.sync(at),
+                2 => cluster.sync_one(at), // and the next turn has several messages
+                _ => drop(cluster.turn(at)),
             }
             cluster.wire.clear();
             roles[cluster.node(at).raft.status().role as usize] += 1;
             let stopped = cluster.node(at).stopped.take();
             roles[4] += u64::from(stopped.is_some());
         }
+        // Whatever was accepted, the member must start from what it has written.
+        cluster.partition(&[at]);
+        cluster.node(at).slow_disk = false;
+        cluster.sync(at);
         refused += cluster.node(at).refused.len() as u64;
         passed += MESSAGES;
+        cluster.crash(at);
+        cluster.restart(at);
     }
     passed -= refused;
     if rounds < ROUNDS {
@@ -104,12 +112,12 @@ fn random_messages_in_every_role_do_not_panic() {
     }
 }
 
-fn pick(rng: &mut SeededRng, from: &[u64]) -> u64 {
+pub(crate) fn pick(rng: &mut SeededRng, from: &[u64]) -> u64 {
     from[rng.below(from.len() as u64) as usize]
 }
 
 /// A number that is mostly near one of these numbers.
-fn near(rng: &mut SeededRng, numbers: &[u64]) -> u64 {
+pub(crate) fn near(rng: &mut SeededRng, numbers: &[u64]) -> u64 {
     let base = pick(rng, numbers);
     match rng.below(20) {
         0..8 => base,

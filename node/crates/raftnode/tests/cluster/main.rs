@@ -3,6 +3,9 @@
 
 mod admit;
 mod blocked;
+mod damage;
 mod harness;
 mod node;
+mod reads;
 mod script;
+mod snapshots;

@@ -12,14 +12,14 @@ use crate::harness::{
     Cluster, Disk, ELECTION_TICKS, FOLLOWER_UNAPPLIED_BYTES_MAX, Node, UNAPPLIED_BYTES_MAX, member,
 };
 
-fn three() -> Cluster {
+pub(crate) fn three() -> Cluster {
     let mut cluster = Cluster::new(&[1, 2, 3], 1);
     cluster.elect(1);
     cluster.trace.clear();
     cluster
 }
 
-fn learner(id: u64) -> Change {
+pub(crate) fn learner(id: u64) -> Change {
     let mut member = member(id);
     member.is_learner = true;
     Change::AddLearner(member)
@@ -30,11 +30,11 @@ fn local_change(change: &ConfChange, condition: Option<u64>) -> Payload {
     Payload::ConfChangeHere { change: change.clone(), condition }
 }
 
-fn message(msg_type: MessageType, from: u64, to: u64, term: u64) -> Message {
+pub(crate) fn message(msg_type: MessageType, from: u64, to: u64, term: u64) -> Message {
     Message { msg_type: msg_type.into(), from, to, term, ..Message::default() }
 }
 
-fn config(id: u64) -> Config {
+pub(crate) fn config(id: u64) -> Config {
     Config::new(MemberId(id), Box::new(SeededRng::new(id)))
 }
 
@@ -550,7 +550,7 @@ fn the_leader_returns_the_read_context_of_a_peer_unchanged() {
 }
 
 /// The types of the messages with which member 1 answers the next read of `reader`.
-fn answer_to_a_read(cluster: &mut Cluster, reader: u64) -> Vec<MessageType> {
+pub(crate) fn answer_to_a_read(cluster: &mut Cluster, reader: u64) -> Vec<MessageType> {
     cluster.node(reader).inputs.reads.push(1);
     cluster.turn(reader);
     let mut request = cluster.wire.pop_front().expect("a request");
