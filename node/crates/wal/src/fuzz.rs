@@ -33,8 +33,12 @@ fn a_changed_log_is_rejected_or_can_be_continued() {
         }
         let disk = MemDisk::new();
         disk.create_dir_all(Path::new(DIR)).unwrap();
-        for (file, bytes) in files.iter().zip(&segments) {
-            let file = disk.open(&Path::new(DIR).join(file.file_name()), OpenMode::Create);
+        // No checksum covers the names.
+        let first = if rng.one_in(10) { u64::MAX - (segments.len() as u64 - 1) } else { 0 };
+        for (number, (file, bytes)) in files.iter().zip(&segments).enumerate() {
+            let name = file.file_name().into_string().unwrap();
+            let name = format!("{:016x}{}", first + number as u64, &name[16..]);
+            let file = disk.open(&Path::new(DIR).join(name), OpenMode::Create);
             file.unwrap().write_all_at(bytes, 0).unwrap();
         }
         let mut snapshots = crate::valid_snapshots(&disk, Path::new(DIR)).unwrap_or_default();
@@ -54,6 +58,7 @@ fn open_and_continue(disk: &MemDisk, after: &SnapshotRecord) -> bool {
         last += 1;
         assert_eq!(entry.index, last);
     }
+    assert!(wal.last_index() >= last, "{} after {last}", wal.last_index());
     if let Some(first) = entries.first()
         && let Ok(read) = wal.reader().entries(first.index, last + 1, u64::MAX)
     {
@@ -62,7 +67,18 @@ fn open_and_continue(disk: &MemDisk, after: &SnapshotRecord) -> bool {
     entries.push(Entry { index: last + 1, term: 1 << 40, ..Entry::default() });
     wal.save(None, &entries[entries.len() - 1..]).unwrap();
     wal.close().unwrap();
-    assert_eq!(open().unwrap().1.entries, entries);
+    let (mut wal, recovered) = open().unwrap();
+    assert_eq!(recovered.entries, entries);
+
+    // The other steps of the writer that have assertions: a new segment, a snapshot and its release.
+    wal.set_segment_bytes(1);
+    let index = last + 1;
+    wal.save(None, &entries[entries.len() - 1..]).unwrap();
+    let conf_state = Some(Default::default());
+    wal.save_snapshot(&SnapshotRecord { index, term: 1 << 40, conf_state }).unwrap();
+    wal.release_to(index).unwrap();
+    wal.purge(1).unwrap();
+    wal.close().unwrap();
     true
 }
 

@@ -303,6 +303,7 @@ pub(crate) fn replay(
             _ => {}
         }
     };
+    // Before the other checks, because lost records are the cause of whatever else is missing.
     if let Some(synced) = synced {
         synced.check(decoder.segment(), decoder.offset(), torn)?;
     }
@@ -315,6 +316,15 @@ pub(crate) fn replay(
         expected: "a metadata record at the start of a segment".into(),
         found: "none".into(),
     })?;
+    // The writer increments the sequence for its next segment.
+    if decoder.segment().name.sequence > u64::MAX >> 1 {
+        return Err(Error::Corrupt {
+            file: decoder.segment().path.clone(),
+            offset: 0,
+            expected: "a name whose sequence number is below 2^63".into(),
+            found: decoder.segment().name.to_string(),
+        });
+    }
     let offset = decoder.offset();
     let crc = decoder.crc();
     let tail = Tail {

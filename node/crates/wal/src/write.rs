@@ -185,6 +185,7 @@ impl Wal {
         open::lock(&segments)?;
         let (mut recovered, tail) = open::replay(segments, dir, &after, Synced::read(&*disk, dir))?;
         let last_entry = recovered.entries.last().map_or(after.index, |entry| entry.index);
+        // Before anything is cut off, so that a log that is refused stays as it was found.
         open::check_reaches(&tail, last_entry, durable)?;
         recovered.repaired = open::clear_after_tail(&disk, dir, &tail)?;
         open::sync_tail(&tail, durable)?;
@@ -246,6 +247,11 @@ impl Wal {
         self.state
     }
 
+    /// Returns the index of the last saved entry, or of a later snapshot.
+    pub fn last_index(&self) -> u64 {
+        self.last_index
+    }
+
     /// Returns the number of bytes written to segments since this log was created or opened.
     pub fn written_bytes(&self) -> u64 {
         self.total
@@ -281,6 +287,8 @@ impl Wal {
                 state.term != self.state.term || state.vote != self.state.vote
             });
         self.unsynced = true;
+        // The entries come first: a write that is torn between the two must not leave a commit index
+        // without its entries.
         self.append(entries);
         if let Some(state) = hard_state {
             self.state = *state;
@@ -310,6 +318,8 @@ impl Wal {
             tail.sync_data()
         };
         self.check_io(result, "sync")?;
+        // Only after the sync: recovery takes a broken record below the note for damage, and refuses
+        // to start.
         if !self.no_sync {
             self.note.write(self.last_write);
         }
@@ -347,6 +357,8 @@ impl Wal {
         let first_not_below = self.files.iter().position(|(name, _)| name.index >= index);
         let keep_from = first_not_below.unwrap_or(self.files.len()).saturating_sub(1);
         self.files.drain(..keep_from);
+        // The tail is still written, and its lock keeps a second process out of this directory.
+        assert!(!self.files.is_empty(), "the release to {index} has unlocked the last segment");
         Ok(())
     }
 
@@ -428,6 +440,8 @@ impl Wal {
         let sequence = name.sequence;
         let mut index = self.index.lock();
         for entry in entries {
+            // `last_index` is never below the last entry that recovery has returned, whatever the
+            // files held, so a caller that continues from there cannot fail here.
             assert!(
                 entry.index != 0 && entry.index <= self.last_index + 1,
                 "entry {} would leave a gap after entry {}",
@@ -446,6 +460,21 @@ impl Wal {
         if self.buffer.is_empty() {
             return Ok(());
         }
+        // Recovery relies on lengths that never cross a sector. The decoder rejects a frame that ends
+        // elsewhere, so a log that was opened begins aligned too.
+        assert!(
+            self.written.is_multiple_of(8) && self.buffer.len().is_multiple_of(8),
+            "{} bytes at offset {} are not whole frames",
+            self.buffer.len(),
+            self.written
+        );
+        // A write over synced records could tear what has been acknowledged.
+        assert!(
+            self.synced <= self.written,
+            "a write at offset {} of a segment that is synced up to {}",
+            self.written,
+            self.synced
+        );
         let result = self.tail().write_all_at(&self.buffer, self.written);
         self.check_io(result, "write")?;
         let (name, _) = self.files.back().expect("a log has a tail");
@@ -469,6 +498,14 @@ impl Wal {
         self.check_io(result, "truncate")?;
         self.zeros = Zeros::new(self.written);
         self.sync()?;
+        // Recovery accepts a torn record only in the last segment.
+        assert!(
+            self.buffer.is_empty() && self.synced == self.written,
+            "a segment ends with {} of {} bytes synced and {} buffered",
+            self.synced,
+            self.written,
+            self.buffer.len()
+        );
 
         let next = self.preallocation().take();
         let (path, file) = next.map_err(|error| self.stop(error))?;
