@@ -195,6 +195,7 @@ mod tests {
     use super::*;
     use crate::bootstrap::testing::{
         config, entries, metadata, new_member, received_database, restart, save_snapshot,
+        write_applied,
     };
     use crate::loops::wal_writer::{WalJob, WalWriter};
     use platform::SeededRng;
@@ -231,6 +232,32 @@ mod tests {
         let bootstrapped = restart(&disk).expect("a start");
         assert_eq!(bootstrapped.recovered.applied, 0);
         assert_eq!(bootstrapped.recovered.entries.len(), 1);
+    }
+
+    /// Under its old name, a database with later commits would not match its snapshot any more.
+    #[test]
+    fn an_installed_database_keeps_its_later_commits() {
+        let memory = MemDisk::new();
+        let disk: Arc<dyn Disk> = Arc::new(memory.clone());
+        let mut bootstrapped = new_member(&disk);
+        let received = bootstrapped.snapshotter.database_path(50);
+        received_database(&disk, &received, 50);
+        save_snapshot(&mut bootstrapped, 50);
+        bootstrapped.wal.save(None, &entries(51..=52, 1)).expect("a write");
+        bootstrapped.wal.sync().expect("a sync");
+        let (_, mut writer, mut committer) =
+            Backend::open(disk.clone(), &received, backend::Options::default()).expect("a file");
+        install_database(&disk, &config(), &received).expect("a rename");
+        write_applied(&mut writer, 52);
+        committer.commit().expect("a commit");
+        for seed in 0..8 {
+            let disk: Arc<dyn Disk> = Arc::new(memory.crashed(&mut SeededRng::new(seed)));
+            // Raft has not decided on this one, which the same leader has sent again.
+            if seed % 4 == 0 {
+                received_database(&disk, &received, 50);
+            }
+            assert_eq!(restart(&disk).expect("a start").recovered.applied, 52, "seed {seed}");
+        }
     }
 
     /// Writes the database that a leader of term 2 sends at index 8, and two entries of the same

@@ -127,6 +127,7 @@ impl ApplierLoop {
                 }
             }
             self.publish();
+            // After the replies, which need not wait for a compaction or a snapshot.
             if let Err(error) = self.steps() {
                 self.lifecycle.fatal(error);
                 return;
@@ -186,6 +187,10 @@ impl ApplierLoop {
             {
                 return Ok(Flow::Stop);
             }
+            // Raft starts from the index of this database, and a received one is checked against its
+            // snapshot. After a gap this member would differ from the others without any error.
+            let applied = self.applier.applied().index;
+            assert!(entry.index == applied + 1, "entry {} follows entry {applied}", entry.index);
             failpoint!("beforeApplyOneEntryNormal",
                 if entry.entry_type() == raftpb::EntryType::EntryNormal);
             failpoint!("beforeApplyOneConfChange",

@@ -257,6 +257,8 @@ impl CommitterThread {
 
     /// Starts the thread again with another database. It must have been stopped.
     pub(crate) fn restart(&mut self, committer: Committer) {
+        // The previous thread could still write the replaced database, or take its path back.
+        assert!(self.thread.is_none(), "a committer starts before the previous one has stopped");
         self.control.stop.store(false, Ordering::Relaxed);
         *self.control.progress.lock() = Progress::default();
         let control = self.control.clone();

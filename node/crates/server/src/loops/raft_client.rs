@@ -558,6 +558,25 @@ mod tests {
     }
 
     #[test]
+    fn the_result_of_a_later_round_does_not_answer_an_earlier_read() {
+        in_runtime(async {
+            let raft_client = raft_client(Duration::from_secs(3600));
+            let mut readers = Vec::new();
+            for until in [Until::Applied, Until::Confirmed] {
+                let (sender, receiver) = oneshot::channel();
+                raft_client.out.lock().readers[until as usize].push(sender);
+                raft_client.flush();
+                readers.push(receiver);
+            }
+            let confirmed = raft_client.rounds.lock()[1].tag;
+            raft_client.push_read(confirmed, Ok(()));
+            raft_client.deliver();
+            let results: Vec<_> = readers.iter_mut().map(|reader| reader.try_recv().ok()).collect();
+            assert_eq!(results, [None, Some(Ok(()))]);
+        });
+    }
+
+    #[test]
     fn a_request_without_a_reply_times_out_and_a_late_reply_is_dropped() {
         in_runtime(async {
             let raft_client = raft_client(Duration::from_millis(1));

@@ -239,6 +239,8 @@ impl RaftLoop {
         failpoint!("raftBeforeLeaderSend",
             if effects.persist.is_some() && self.progress.is_leader());
         failpoint!("raftBeforeSave", if effects.persist.is_some() || !effects.messages.is_empty());
+        // First, so that the disk works while the messages travel. It also puts this write ahead of
+        // the record of any own snapshot that includes the entries committed in this turn.
         if let Some(persist) = effects.persist.take() {
             self.wal.push(WalJob::Persist(persist));
         }
@@ -268,11 +270,21 @@ impl RaftLoop {
             }
         }
         failpoint!("raftBeforeApplySnap", if effects.install.is_some());
+        // All jobs pass one queue, because the entries after a snapshot must be applied to its
+        // database, and those before it to the old one.
         overflow.extend(effects.install.take().map(|snapshot| Job::Install(Box::new(snapshot))));
         failpoint!("raftAfterApplySnap", if matches!(overflow.back(), Some(Job::Install(_))));
         if !effects.committed.is_empty() {
             let entries = std::mem::take(&mut effects.committed);
             if let Some(last) = entries.last() {
+                // Reads compare their index with the applied one, so an entry that counts as applied
+                // before the applier has it would let them miss its write.
+                assert!(
+                    self.progress.applied() < entries[0].index,
+                    "entry {} is passed to the applier, which has published {}",
+                    entries[0].index,
+                    self.progress.applied()
+                );
                 self.progress.set_committed(last.index);
             }
             overflow.push_back(Job::Entries(entries));
@@ -282,6 +294,8 @@ impl RaftLoop {
             let result = match read.result {
                 Ok(index) if index <= self.progress.applied() => Ok(()),
                 Ok(_) if Until::of_round(round) == Until::Confirmed => Ok(()),
+                // The index comes from the leader, and this member may not have the entry yet. A
+                // read that was answered now could miss an acknowledged write.
                 Ok(index) => {
                     overflow.push_back(Job::Read { raft_client, round, index });
                     continue;
@@ -310,6 +324,7 @@ impl RaftLoop {
             }
         }
         for dropped in effects.dropped.drain(..) {
+            // Raft has neither appended nor forwarded these, so another attempt cannot apply one twice.
             let may_wait = matches!(
                 dropped.reason,
                 DropReason::NoLeader | DropReason::Transferring(_) | DropReason::ConfChangePending
@@ -378,8 +393,10 @@ impl RaftLoop {
             inputs.proposals.append(&mut waiting);
         }
         for proposal in waiting {
-            // This cannot fail: the same proposals were within the limits before.
-            held.push(proposal);
+            // These proposals were within the limits before, so none is lost without a reply.
+            let tag = proposal.tag;
+            let is_held = held.push(proposal);
+            assert!(is_held, "proposal {tag} no longer fits next to {} bytes", held.bytes);
         }
     }
 

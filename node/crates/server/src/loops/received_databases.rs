@@ -81,6 +81,8 @@ pub(crate) struct ReceivedDatabases {
     disk: Arc<dyn Disk>,
     snapshotter: Snapshotter,
     free_bytes: fn(&Path) -> io::Result<u64>,
+    /// See [`DATABASE_QUOTAS_MAX`].
+    bytes_max: u64,
     /// The databases that were passed to raft, and are neither installed nor ignored, by index.
     /// Another database of the same index must not replace such a file.
     undecided: Mutex<BTreeMap<u64, CheckedDatabase>>,
@@ -94,7 +96,10 @@ impl ReceivedDatabases {
         snapshotter: Snapshotter,
         free_bytes: fn(&Path) -> io::Result<u64>,
     ) -> ReceivedDatabases {
-        ReceivedDatabases { config, disk, snapshotter, free_bytes, undecided: Mutex::default() }
+        let quota = config.storage.quota_bytes.unwrap_or(u64::MAX);
+        let bytes_max = quota.max(BYTES_RECOMMENDED_MAX).saturating_mul(DATABASE_QUOTAS_MAX);
+        let undecided = Mutex::default();
+        ReceivedDatabases { config, disk, snapshotter, free_bytes, bytes_max, undecided }
     }
 
     /// Begins to receive the database of the snapshot at `index`.
@@ -114,7 +119,7 @@ impl ReceivedDatabases {
         let receiver = &mut incoming.file;
         let before = receiver.written();
         let after = receiver.written() + bytes.len() as u64;
-        let max = self.bytes_max();
+        let max = self.bytes_max;
         if after > max {
             return Err(Rejected::TooLarge { max });
         }
@@ -158,6 +163,7 @@ impl ReceivedDatabases {
         if members.member(local).is_none() {
             return Err(Rejected::NotListed(local));
         }
+        // The sync in `finish` would not report the error again, although the pages are lost.
         synced?;
         let mut undecided = self.undecided.lock();
         if undecided.contains_key(&index) {
@@ -202,11 +208,6 @@ impl ReceivedDatabases {
         }
     }
 
-    fn bytes_max(&self) -> u64 {
-        let quota = self.config.storage.quota_bytes.unwrap_or(u64::MAX);
-        quota.max(BYTES_RECOMMENDED_MAX).saturating_mul(DATABASE_QUOTAS_MAX)
-    }
-
     fn check_free_space(&self) -> Result<(), Rejected> {
         // If the free space is unknown, the write itself fails on a full disk.
         match (self.free_bytes)(&self.config.storage.snap_dir()) {
@@ -218,8 +219,10 @@ impl ReceivedDatabases {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
     use backend::Backend;
-    use testplatform::MemDisk;
+    use testplatform::{Fault, FaultOperation, MemDisk};
 
     use super::*;
 
@@ -345,11 +348,57 @@ mod tests {
         receive(&received, &good).expect("a good database");
         let rejected = received.finish(second, &snapshot(), LOCAL);
         assert!(matches!(rejected, Err(Rejected::Undecided)));
-        assert!(matches!(receive(&received, &good), Err(Rejected::Undecided)));
+        assert!(matches!(received.receive(INDEX), Err(Rejected::Undecided)), "before any byte");
         assert_eq!(files(&disk).len(), 1);
         received.ignored(INDEX);
         assert!(files(&disk).is_empty());
         receive(&received, &good).expect("it may be sent again");
         assert_eq!(files(&disk).len(), 1);
+    }
+
+    #[test]
+    fn a_transfer_ends_when_it_is_too_large_or_fills_the_disk() {
+        static FREE_BYTES: AtomicU64 = AtomicU64::new(u64::MAX);
+        let (_, mut received) = received_databases(|_| Ok(FREE_BYTES.load(Ordering::Relaxed)));
+        received.bytes_max = FREE_CHECK_BYTES;
+        let mut incoming = received.receive(INDEX).expect("enough space");
+        let bytes = vec![0; FREE_CHECK_BYTES as usize + 1];
+        assert!(matches!(received.write(&mut incoming, &bytes), Err(Rejected::TooLarge { .. })));
+        FREE_BYTES.store(0, Ordering::Relaxed);
+        let written = received.write(&mut incoming, &bytes[1..]);
+        assert!(matches!(written, Err(Rejected::DiskFull { .. })));
+    }
+
+    #[test]
+    fn an_intact_database_is_rejected_if_this_member_cannot_rely_on_it() {
+        let (disk, received) = received_databases(|_| Ok(u64::MAX));
+        let arrived = |bytes: &[u8]| {
+            let mut incoming = received.receive(INDEX).expect("enough space");
+            received.write(&mut incoming, bytes).expect("enough space");
+            incoming
+        };
+        let good = database(INDEX, |_| ());
+        let rejected = received.finish(arrived(&good), &snapshot(), MemberId(0xb));
+        assert!(matches!(rejected, Err(Rejected::NotListed(_))), "{rejected:?}");
+
+        // The member stops at this error, or the leader would send the database again and again.
+        let newer = database(INDEX, |writer| {
+            writer.put(backend::Bucket::Cluster, b"clusterVersion", "3.99.0".into());
+        });
+        let rejected = received.finish(arrived(&newer), &snapshot(), LOCAL);
+        let Err(Rejected::Unusable(bootstrap::Error::ReceivedNewer(_))) = rejected else {
+            panic!("{rejected:?}");
+        };
+
+        let incoming = arrived(&good);
+        disk.inject(Fault {
+            operation: FaultOperation::Sync,
+            after: 0,
+            forever: false,
+            os_error: 5,
+        });
+        let rejected = received.finish(incoming, &snapshot(), LOCAL).expect_err("a failed sync");
+        assert!(rejected.to_string().contains("os error 5"), "{rejected}");
+        assert!(files(&disk).is_empty());
     }
 }

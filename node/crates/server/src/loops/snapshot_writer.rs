@@ -39,8 +39,17 @@ pub(crate) struct SnapshotWriter {
 impl SnapshotWriter {
     /// Writes the file, and returns the job that makes it valid.
     pub(crate) fn write(&self, own: OwnSnapshot) -> Result<WalJob, snap::Error> {
+        let index = own.snapshot.index();
+        // A restart applies the entries after the snapshot, so their segments must stay.
+        assert!(
+            own.keep_after <= index,
+            "the snapshot at {index} would release the log up to {}",
+            own.keep_after
+        );
         self.metrics.save_file(&self.snapshotter, &own.snapshot)?;
-        self.snapshotter.release_databases(own.snapshot.index())?;
+        // A received database that still waits for its installation is ahead of all that is applied,
+        // so it is not among these.
+        self.snapshotter.release_databases(index)?;
         Ok(WalJob::Snapshot(own))
     }
 
@@ -53,10 +62,16 @@ impl SnapshotWriter {
         mut timer: Timer,
     ) {
         let mut purge_at = Instant::now();
+        let mut last_index = 0;
         loop {
             inbox.wait(&mut timer, purge_at).await;
             let mut own = None;
             let is_stopping = inbox.take(&mut own);
+            if let Some(index) = own.as_ref().map(|own: &OwnSnapshot| own.snapshot.index()) {
+                // The inbox keeps only the later of two snapshots, which must include the earlier.
+                assert!(index >= last_index, "snapshot {index} follows snapshot {last_index}");
+                last_index = index;
+            }
             // etcd does this in intervals and not with each snapshot; doing the same keeps the same
             // files at the same time.
             if Instant::now() >= purge_at {

@@ -184,7 +184,11 @@ impl Snapshots {
         let database = backend.snapshot();
         let snapshot = of_committed(&database, cluster.cluster_id(), cluster.local_id())
             .map_err(|error| format!("making a snapshot failed: {error}"))?;
-        self.last = database.applied().index;
+        // The snapshot releases the log before it, so the database on the disk must have its index.
+        // `last` was checked against the database at the start, or at its installation.
+        let index = database.applied().index;
+        assert!(index >= self.last, "the database has {index} after a snapshot at {}", self.last);
+        self.last = index;
         let keep_after = self.hold.needed_after().unwrap_or(u64::MAX).min(self.last);
         self.holds_segments = keep_after < self.last;
         if self.holds_segments {
@@ -217,8 +221,13 @@ impl Snapshots {
                 "{message}"
             );
         };
+        // Raft accepts only a snapshot beyond its commit index. An older database would undo writes
+        // that clients have seen.
+        assert!(index > applied_before, "snapshot {index} is installed after {applied_before}");
         log("applying snapshot");
         failpoint!("raftAfterWALRelease");
+        // The old committer must not write, or rename a defragmented file, after the new database
+        // has taken the path.
         self.committer.stop();
         failpoint!("applyBeforeOpenSnapshot");
         let previous = applier.backend().clone();
@@ -232,6 +241,7 @@ impl Snapshots {
         state.replace(State::of(applier));
         self.committer.restart(committer);
         state.membership_changed();
+        // The received snapshot has its record in the log, so it replaces an own one that was due.
         self.last = index;
         self.applied_bytes = 0;
         self.wanted = None;

@@ -1,5 +1,7 @@
 //! Tests of the loops of one member, without sockets and on a disk in memory.
 
+mod follower;
+
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
@@ -931,6 +933,7 @@ fn a_snapshot_is_received_from_a_member_or_the_present_leader() {
     });
     assert_eq!(refusal(LEADER, 5, &both), "");
     assert!(refusal(MemberId(98), 5, &both).contains("is not a member"));
+    assert!(refusal(LEADER, 5, &[id]).contains("is not a member"));
     assert!(refusal(LEADER, 4, &both).contains("in term 4"));
     assert!(refusal(LEADER, 5, &[LEADER]).contains("does not contain this member"));
     assert!(refusal(LEADER, 5, &[]).contains("no voters"));

@@ -130,9 +130,16 @@ impl WalWriter {
                         failpoint!("raftAfterSaveSnap");
                     }
                     let began = Instant::now();
-                    self.wal.save(persist.hard_state.as_ref(), &persist.entries)?;
+                    let is_promise =
+                        self.wal.save(persist.hard_state.as_ref(), &persist.entries)?;
                     self.metrics.write_seconds.observe(began.elapsed());
-                    must_sync |= persist.must_sync || persist.snapshot.is_some();
+                    // Raft takes the report of this number as proof that the write is durable.
+                    assert!(
+                        persist.must_sync || !(is_promise || persist.snapshot.is_some()),
+                        "write {} has more than a commit index, but asks for no sync",
+                        persist.number
+                    );
+                    must_sync |= persist.must_sync;
                     number = Some(persist.number);
                 }
                 WalJob::Test => {
@@ -147,15 +154,32 @@ impl WalWriter {
                 }
                 WalJob::Snapshot(own) => {
                     let index = own.snapshot.index();
+                    // Entries are applied only when they are durable here. The record would hide
+                    // their absence, because the log continues after a snapshot.
+                    assert!(
+                        index <= self.wal.last_index(),
+                        "an own snapshot at {index} is ahead of the log, which ends at {}",
+                        self.wal.last_index()
+                    );
                     self.save_commit(index)?;
                     self.save_record(&own.snapshot)?;
+                    // The sync of the record has covered all earlier jobs.
                     must_sync = false;
+                    // Only now: until the record is durable, a restart needs the older segments.
                     self.wal.release_to(own.keep_after)?;
                     tracing::info!(snapshot_index = index, "saved snapshot to disk");
                     compacted(own.compact_to);
                 }
             }
         }
+        // A restart refuses a log that ends before its commit index, so such a state must not be
+        // synced. `RaftNode::new` has rejected a log that already had one.
+        assert!(
+            self.wal.hard_state().commit <= self.wal.last_index(),
+            "{:?} is written to a log that ends at {}",
+            self.wal.hard_state(),
+            self.wal.last_index()
+        );
         if must_sync {
             let began = Instant::now();
             self.wal.sync()?;
@@ -245,6 +269,7 @@ impl WalWriter {
         let mut purge_at = Instant::now();
         let mut preallocate_at = Instant::now();
         let mut segment_at: Option<Instant> = None;
+        let mut reported = 0;
         loop {
             let mut until = segment_at.map_or(purge_at, |at| at.min(purge_at));
             if self.metrics.activity.has_preallocation_error() {
@@ -279,6 +304,13 @@ impl WalWriter {
             match self.turn(&mut jobs, compacted) {
                 Ok(number) => {
                     if let Some(number) = number {
+                        // The inbox of the raft loop keeps only the last number, which must
+                        // therefore include all before it.
+                        assert!(
+                            number >= reported,
+                            "write {number} is done after write {reported}"
+                        );
+                        reported = number;
                         workers::run_next(|| raft.persisted(number));
                     }
                     if self.wal.should_preallocate() && Instant::now() >= preallocate_at {

@@ -75,7 +75,10 @@ impl Publisher {
     /// Publishes the applied index, and then sends the replies: a client that has its reply finds
     /// the index.
     pub(super) fn publish(&mut self, applied: u64) {
-        if applied > self.progress.applied() || !self.conf_results.is_empty() {
+        // A read that was answered for the published index relies on a state that is no older.
+        let published = self.progress.applied();
+        assert!(applied >= published, "index {applied} is published after {published}");
+        if applied > published || !self.conf_results.is_empty() {
             self.progress.set_applied(applied);
             self.raft.applied(applied, &mut self.conf_results);
         }
