@@ -635,9 +635,6 @@ impl Hub {
             let watcher = self.watchers.get_mut(&key).expect("the watcher was found above");
             watcher.filter.min_revision = revision;
             self.synced.remove(&watcher.watched, key);
-            if self.unsynced.is_empty() {
-                self.recent.push(revision, changes);
-            }
             self.unsynced.insert((revision, key));
             self.set_blocked(key);
         }

@@ -98,8 +98,7 @@ impl Hub {
         let Some(watcher) = self.watchers.get(&key) else {
             return;
         };
-        let state = watcher.state;
-        let revision = match state {
+        let revision = match watcher.state {
             WatcherState::Synced => {
                 self.synced.remove(&watcher.watched, key);
                 revision
@@ -107,8 +106,6 @@ impl Hub {
             _ => revision.min(watcher.filter.min_revision),
         };
         self.set_min_revision(key, revision);
-        if state != WatcherState::Blocked {
-            self.set_blocked(key);
-        }
+        self.set_blocked(key);
     }
 }

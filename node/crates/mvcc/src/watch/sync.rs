@@ -270,11 +270,9 @@ impl Round {
                 continue;
             }
             let mut next = batch.resume.unwrap_or(through + 1).max(filter.min_revision);
-            // Almost synced: the rest is still in memory.
-            if batch.resume.is_none()
-                && next <= current
-                && let Some(rest) = hub.recent.since(next)
-            {
+            // Almost synced: the rest is still in memory. This leaves `next` as it is for a full
+            // batch, and never lowers it, because `choose` takes no watcher of a future revision.
+            if let Some(rest) = hub.recent.since(next) {
                 next = batch
                     .add_recent(rest, &watcher.watched, filter, &mut shared)
                     .unwrap_or(current + 1);

@@ -1,5 +1,6 @@
 //! Tests of watches: every watcher gets exactly its events, in order.
 
+mod catch_up;
 mod direct;
 mod resume;
 
