@@ -101,6 +101,7 @@ const FAULTS: &[Fault] = &[
     Fault::Burst,
     Fault::Scenario(Scenario::LongTail),
     Fault::Scenario(Scenario::DeposedLeader),
+    Fault::Scenario(Scenario::UnknownCommit),
     Fault::Scenario(Scenario::MissedChanges),
     Fault::Scenario(Scenario::OnlyPosts),
     Fault::Scenario(Scenario::SecondCrash),

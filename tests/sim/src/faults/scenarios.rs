@@ -25,6 +25,9 @@ pub enum Scenario {
     LongTail,
     /// The leader is paused until another one is elected, and gets calls before it can learn that.
     DeposedLeader,
+    /// The leader acknowledges writes whose commit index reaches no follower. These elect a successor
+    /// while reads wait for one, and their slow logs delay its first commit.
+    UnknownCommit,
     /// A follower is cut off during several membership changes, and then receives them at once.
     MissedChanges,
     /// The peers of a follower cannot open their streams to it, so it posts each message, on
@@ -74,6 +77,7 @@ pub(super) async fn play(world: &Rc<World>, scenario: Scenario) {
     match scenario {
         Scenario::LongTail => long_tail(world, leader).await,
         Scenario::DeposedLeader => depose(world, leader).await,
+        Scenario::UnknownCommit => hide_commit(world, leader, followers).await,
         Scenario::MissedChanges => {
             let us = world.between(2 * SECOND_US..5 * SECOND_US);
             world.cluster.borrow_mut().hurries_until_us = world.now_us() + us;
@@ -112,6 +116,26 @@ async fn depose(world: &Rc<World>, leader: MachineId) {
         clients::burst(world, Some(leader), 8, 1);
     };
     join(pause, isolate(world, leader, us + SECOND_US)).await;
+}
+
+async fn hide_commit(world: &Rc<World>, leader: MachineId, followers: Vec<MachineId>) {
+    let us = 5 * SECOND_US;
+    let fault = DiskFault::Slow { ns: 100 * MILLISECOND_US * 1000 };
+    let slow = followers.iter().map(|&machine| Effect::Disk { machine, prefix: WAL, fault });
+    let cut = followers.iter().map(|&to| Effect::Link { from: leader, to, fault: LinkFault::Cut });
+    let calls = async {
+        clients::burst(world, Some(leader), 8, 1);
+        // The entries have arrived by then, and their acknowledgements still get out.
+        world.sleep(50 * MILLISECOND_US).await;
+        let reads = async {
+            world.sleep(SECOND_US / 2).await;
+            for &follower in &followers {
+                clients::burst(world, Some(follower), 8, 1);
+            }
+        };
+        join(impose(world, vec![leader], cut.collect(), us), reads).await;
+    };
+    join(impose(world, followers.clone(), slow.collect(), us), calls).await;
 }
 
 async fn hang_databases(world: &Rc<World>) {
