@@ -1,6 +1,9 @@
 //! The goals of Quorate, as a function from the figures of a run to its misses.
+//!
+//! Times and counts also depend on the load of the machine. So only a wrong result is a failure, and
+//! a missed goal only if etcd has done better in the same scenario.
 
-use crate::figures::{Figures, GRACE_S};
+use crate::figures::Figures;
 use crate::scenarios::{Fault, Goal, Scenario, Sick};
 
 pub(crate) const EXPLAIN_S_MAX: u64 = 10;
@@ -13,53 +16,78 @@ const LEADER_CHANGES_MAX: usize = 2;
 /// The client begins calls every 0.1 s. After a longer pause than this, a miss may be the machine's.
 const CLIENT_PAUSE_S_MAX: f64 = 0.5;
 
-/// Returns a sentence for each goal that the run has missed.
-pub(crate) fn misses(scenario: &Scenario, figures: &Figures) -> Vec<String> {
-    let mut misses = Vec::new();
-    let mut expect = |holds: bool, miss: String| misses.extend((!holds).then_some(miss));
+#[derive(Debug)]
+pub(crate) struct Miss {
+    pub(crate) text: String,
+    pub(crate) is_failure: bool,
+}
+
+/// A figure of which less is better, and its goal.
+struct Measure {
+    name: &'static str,
+    value: f64,
+    max: f64,
+}
+
+/// The wrong results of a run of Quorate, and the goals that it has missed. `etcd` has the figures of
+/// the same scenario, if it ran with etcd too.
+pub(crate) fn misses(scenario: &Scenario, figures: &Figures, etcd: Option<&Figures>) -> Vec<Miss> {
+    let wrong = wrong_results(scenario, figures).into_iter();
+    let mut misses: Vec<Miss> = wrong.map(|text| Miss { text, is_failure: true }).collect();
+    let of_etcd = etcd.map(|etcd| measures(scenario, etcd));
+    for (index, Measure { name, value, max }) in measures(scenario, figures).into_iter().enumerate()
+    {
+        if value <= max {
+            continue;
+        }
+        let of_etcd = of_etcd.as_ref().map(|measures| measures[index].value);
+        let comparison = match of_etcd {
+            Some(etcd) if etcd > 0.0 => format!("; {:.2}x of etcd's {etcd:.1}", value / etcd),
+            Some(_) => "; etcd has 0".to_owned(),
+            None => String::new(),
+        };
+        misses.push(Miss {
+            text: format!("{name}: {value:.1}, the goal is at most {max}{comparison}"),
+            is_failure: of_etcd.is_some_and(|etcd| value > etcd),
+        });
+    }
+    // etcd has no `explain` with which to compare this.
+    if let Some((cause, at)) = &figures.diagnosis.named
+        && *at > EXPLAIN_S_MAX as f64
+    {
+        let text = format!("explain named {cause} after {at:.1} s, the goal is {EXPLAIN_S_MAX} s");
+        misses.push(Miss { text, is_failure: false });
+    }
+
+    if scenario.goal == Goal::Unnoticed && !figures.errors.is_empty() {
+        let text = format!("the errors of the calls were {:?}", figures.errors);
+        misses.push(Miss { text, is_failure: false });
+    }
+    let pause = figures.client_pause_s;
+    if !misses.is_empty() && pause > CLIENT_PAUSE_S_MAX {
+        let text = format!(
+            "the machine was so busy that the client paused for {pause:.1} s; repeat with --at-once 1"
+        );
+        misses.push(Miss { text, is_failure: false });
+    }
+    misses
+}
+
+fn wrong_results(scenario: &Scenario, figures: &Figures) -> Vec<String> {
+    let mut results = Vec::new();
+    let mut expect = |holds: bool, result: String| results.extend((!holds).then_some(result));
     let wrong = &figures.wrong;
     expect(wrong.total() == 0, format!("guarantees were violated: {wrong:?}"));
     expect(figures.calls > 0, "the client made no call".to_owned());
-
-    if scenario.goal == Goal::Unnoticed {
-        let errors = &figures.errors;
-        expect(errors.is_empty(), format!("calls failed from second {GRACE_S} on: {errors:?}"));
-        let delay = figures.watch_delay_s;
-        expect(
-            delay <= WATCH_DELAY_S_MAX,
-            format!("an event was {delay:.1} s late, expected at most {WATCH_DELAY_S_MAX} s"),
-        );
-    }
-
-    let must_stay = scenario.goal == Goal::NoWorse || scenario.sick == Sick::Nobody;
-    let must_serve = |member: usize| must_stay || !scenario.sick.members().contains(&member);
-    let (lost, all) =
-        figures.sessions_lost(|member| scenario.goal == Goal::Unnoticed || must_serve(member));
-    expect(lost == 0, format!("{lost} of {all} sessions ended at members that must keep them"));
-    for (member, ends) in figures.stream_ends.iter().enumerate() {
-        let may_end = *ends == 0 || !must_serve(member) || scenario.goal == Goal::FollowersMayLeave;
-        expect(may_end, format!("m{member} sent its clients away, although no member was better"));
-    }
-    if scenario.goal == Goal::LeasesStay {
-        let revoked = figures.sessions.iter().filter(|session| session.is_revoked).count();
-        expect(revoked == 0, format!("{revoked} leases were revoked"));
-    }
-    let changes = figures.leader_changes;
-    let changes_max = if must_stay { 0 } else { LEADER_CHANGES_MAX };
-    expect(
-        changes <= changes_max,
-        format!("the leader changed {changes} times, expected at most {changes_max}"),
-    );
 
     let others = &figures.diagnosis.others;
     if scenario.causes.is_empty() {
         expect(others.is_empty(), format!("explain reported {others:?} without a fault"));
     } else {
-        let named = figures.diagnosis.named.as_ref();
         expect(
-            named.is_some_and(|(_, at)| *at <= EXPLAIN_S_MAX as f64),
+            figures.diagnosis.named.is_some(),
             format!(
-                "explain did not name {} within {EXPLAIN_S_MAX} s; it reported {others:?}",
+                "explain did not name {}; it reported {others:?}",
                 scenario.causes.join(" or ")
             ),
         );
@@ -70,14 +98,37 @@ pub(crate) fn misses(scenario: &Scenario, figures: &Figures) -> Vec<String> {
     // A member must stop after a failed sync.
     let restarts_max = usize::from(scenario.fault == Fault::DiskFails);
     expect(figures.restarts <= restarts_max, "a member exited".to_owned());
+    results
+}
 
-    let pause = figures.client_pause_s;
-    if !misses.is_empty() && pause > CLIENT_PAUSE_S_MAX {
-        misses.push(format!(
-            "the machine was so busy that the client paused for {pause:.1} s; repeat with --at-once 1"
-        ));
+/// The scenario alone decides which measures there are, so those of two programs can be compared.
+fn measures(scenario: &Scenario, figures: &Figures) -> Vec<Measure> {
+    let count =
+        |name, value: usize, max: usize| Measure { name, value: value as f64, max: max as f64 };
+    let mut measures = Vec::new();
+    if scenario.goal == Goal::Unnoticed {
+        measures.push(count("failed calls", figures.failed_calls(), 0));
+        let value = figures.watch_delay_s;
+        measures.push(Measure { name: "watch delay in seconds", value, max: WATCH_DELAY_S_MAX });
     }
-    misses
+
+    let must_stay = scenario.goal == Goal::NoWorse || scenario.sick == Sick::Nobody;
+    let must_serve = |member: usize| must_stay || !scenario.sick.members().contains(&member);
+    let (lost, _) =
+        figures.sessions_lost(|member| scenario.goal == Goal::Unnoticed || must_serve(member));
+    measures.push(count("sessions that ended at members that must keep them", lost, 0));
+    if scenario.goal != Goal::FollowersMayLeave {
+        let ends = figures.stream_ends.iter().enumerate();
+        let left = ends.filter(|(member, ends)| **ends > 0 && must_serve(*member)).count();
+        measures.push(count("members that sent their clients away without a better one", left, 0));
+    }
+    if scenario.goal == Goal::LeasesStay {
+        let revoked = figures.sessions.iter().filter(|session| session.is_revoked).count();
+        measures.push(count("revoked leases", revoked, 0));
+    }
+    let changes_max = if must_stay { 0 } else { LEADER_CHANGES_MAX };
+    measures.push(count("leader changes", figures.leader_changes, changes_max));
+    measures
 }
 
 #[cfg(test)]
@@ -86,8 +137,8 @@ mod tests {
     use crate::record::Session;
     use crate::scenarios::select;
 
-    /// The misses of a run that meets all goals, except for `change`.
-    fn count(name: &str, change: fn(&mut Figures)) -> usize {
+    /// A run that meets all goals, except for `change`.
+    fn run(name: &str, change: fn(&mut Figures)) -> (&'static Scenario, Figures) {
         let scenario = select(&[name.to_owned()]).unwrap()[0];
         let mut figures = Figures {
             calls: 400,
@@ -98,7 +149,42 @@ mod tests {
         };
         figures.diagnosis.named = scenario.causes.first().map(|cause| (cause.to_string(), 9.0));
         change(&mut figures);
-        misses(scenario, &figures).len()
+        (scenario, figures)
+    }
+
+    /// The failures of such a run, next to an etcd that meets all goals.
+    fn count(name: &str, change: fn(&mut Figures)) -> usize {
+        let (scenario, figures) = run(name, change);
+        let misses = misses(scenario, &figures, Some(&run(name, |_| {}).1));
+        misses.iter().filter(|miss| miss.is_failure).count()
+    }
+
+    #[test]
+    fn a_missed_goal_is_a_failure_only_if_etcd_does_better() {
+        let (scenario, figures) = run("mtu-leader", |figures| figures.watch_delay_s = 6.0);
+        let next_to = |watch_delay_s| {
+            let etcd = Figures { watch_delay_s, ..Figures::default() };
+            misses(scenario, &figures, Some(&etcd)).remove(0)
+        };
+        assert!(next_to(5.5).is_failure);
+        assert!(!next_to(30.0).is_failure);
+        assert_eq!(
+            next_to(30.0).text,
+            "watch delay in seconds: 6.0, the goal is at most 5; 0.20x of etcd's 30.0"
+        );
+        assert!(!misses(scenario, &figures, None)[0].is_failure);
+
+        let (_, late) = run("mtu-leader", |figures| {
+            figures.diagnosis.named = Some(("CutOff".to_owned(), 10.1))
+        });
+        assert!(!misses(scenario, &late, Some(&figures))[0].is_failure);
+    }
+
+    #[test]
+    fn a_wrong_result_is_a_failure_whatever_etcd_does() {
+        let (scenario, figures) = run("mtu-leader", |figures| figures.wrong.lost = 1);
+        assert!(misses(scenario, &figures, Some(&figures))[0].is_failure);
+        assert!(misses(scenario, &figures, None)[0].is_failure);
     }
 
     #[test]
@@ -112,7 +198,7 @@ mod tests {
             |figures| figures.sessions[1].has_ended = true,
             |figures| figures.stream_ends[2] = 1,
             |figures| figures.leader_changes = 3,
-            |figures| figures.diagnosis.named = Some(("CutOff".to_owned(), 10.1)),
+            |figures| figures.diagnosis.named = None,
             |figures| figures.has_removed_member = true,
             |figures| figures.return_s = None,
             |figures| figures.restarts = 1,

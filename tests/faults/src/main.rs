@@ -47,7 +47,8 @@ use crate::table::Row;
 
 /// Runs faults on three members of Quorate and of etcd, and prints what etcd's Go client notices.
 ///
-/// Fails if Quorate misses a goal. Needs root. tests/faults/README.md describes the table.
+/// Fails for a wrong result, or if Quorate misses a goal and is worse than etcd. Needs root.
+/// tests/faults/README.md describes the table.
 #[derive(Debug, Parser)]
 #[command(name = "bench-faults")]
 struct Flags {
@@ -110,12 +111,16 @@ fn execute(flags: &Flags) -> Result<()> {
     let own_path = std::env::current_exe()?;
     let rows = run_all(flags, &chosen, &own_path);
     print!("{}", table::render(&rows));
-    let problems: Vec<String> = rows.iter().flat_map(Row::problems).collect();
+    let mut failures = Vec::new();
+    for miss in rows.iter().flat_map(|row| row.misses(&rows)) {
+        println!("{}", miss.text);
+        failures.extend(miss.is_failure.then_some(miss.text));
+    }
     ensure!(
-        problems.is_empty(),
-        "goals were missed, or runs failed; the logs are in {}\n  {}",
+        failures.is_empty(),
+        "results were wrong or worse than etcd's, or runs failed; the logs are in {}\n  {}",
         flags.logs.display(),
-        problems.join("\n  ")
+        failures.join("\n  ")
     );
     Ok(())
 }
@@ -136,7 +141,7 @@ fn run_all(flags: &Flags, chosen: &[&'static Scenario], own_path: &Path) -> Vec<
             let Some(&(scenario, program)) = runs.get(index) else { return rows };
             let figures = run_inside(flags, scenario, program, own_path);
             let row = Row { scenario, program, figures };
-            let result = if row.problems().is_empty() { "done" } else { "FAILED" };
+            let result = if row.figures.is_ok() { "done" } else { "FAILED" };
             eprintln!("{} with {}: {result}", scenario.name, program.name());
             rows.push((index, row));
         }

@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use crate::figures::Figures;
-use crate::goals;
+use crate::goals::{self, Miss};
 use crate::scenarios::{Program, Scenario};
 
 const HEADER: [&str; 11] = [
@@ -29,7 +29,7 @@ pub(crate) struct Row {
 
 pub(crate) fn render(rows: &[Row]) -> String {
     let mut lines = vec![HEADER.map(str::to_owned).to_vec()];
-    lines.extend(rows.iter().map(Row::cells));
+    lines.extend(rows.iter().map(|row| row.cells(rows)));
     let width = |column: usize| lines.iter().map(|cells| cells[column].len()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..HEADER.len()).map(width).collect();
     lines.insert(1, widths.iter().map(|width| "-".repeat(*width)).collect());
@@ -41,20 +41,30 @@ pub(crate) fn render(rows: &[Row]) -> String {
 }
 
 impl Row {
-    /// The reasons for which this run fails the command. etcd has no goals.
-    pub(crate) fn problems(&self) -> Vec<String> {
-        let problems = match &self.figures {
+    /// What went wrong in this run, and the goals that it has missed. etcd has no goals, but its run
+    /// of the same scenario in `all` decides whether a miss is a failure.
+    pub(crate) fn misses(&self, all: &[Row]) -> Vec<Miss> {
+        let is_of_etcd =
+            |row: &&Row| row.program == Program::Etcd && row.scenario.name == self.scenario.name;
+        let etcd = all.iter().find(is_of_etcd).and_then(|row| row.figures.as_ref().ok());
+        let mut misses = match &self.figures {
             Ok(figures) if self.program == Program::Quorate => {
-                goals::misses(self.scenario, figures)
+                goals::misses(self.scenario, figures, etcd)
             }
             Ok(_) => Vec::new(),
-            Err(error) => vec![format!("the run failed: {error:#}")],
+            Err(error) => {
+                vec![Miss { text: format!("the run failed: {error:#}"), is_failure: true }]
+            }
         };
-        let run = format!("{} with {}", self.scenario.name, self.program.name());
-        problems.iter().map(|problem| format!("{run}: {problem}")).collect()
+        for miss in &mut misses {
+            miss.text =
+                format!("{} with {}: {}", self.scenario.name, self.program.name(), miss.text);
+        }
+        misses
     }
 
-    fn cells(&self) -> Vec<String> {
+    fn cells(&self, all: &[Row]) -> Vec<String> {
+        let misses = self.misses(all);
         let mut cells = vec![self.scenario.name.to_owned(), self.program.name().to_owned()];
         if let Ok(figures) = &self.figures {
             cells.extend(measured(self.scenario, figures));
@@ -63,8 +73,9 @@ impl Row {
         let goals = match (&self.figures, self.program) {
             (Err(_), _) => "RUN FAILED",
             (Ok(_), Program::Etcd) => "",
-            (Ok(_), Program::Quorate) if self.problems().is_empty() => "met",
-            (Ok(_), Program::Quorate) => "MISSED",
+            (Ok(_), Program::Quorate) if misses.iter().any(|miss| miss.is_failure) => "FAILED",
+            (Ok(_), Program::Quorate) if misses.is_empty() => "met",
+            (Ok(_), Program::Quorate) => "missed",
         };
         cells.push(goals.to_owned());
         cells
