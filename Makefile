@@ -2,14 +2,17 @@
 #
 #   make run      a local cluster of three members; ARGS="--members 1" is passed to `quorate local`
 #   make test     the tests that need only Rust and etcd
-#   make test-all the same, and those that need Kubernetes or etcd's own suites; ARGS=--large runs only these
+#   make test-all the same, and those that need Kubernetes or etcd's own suites; ARGS=--large runs only these,
+#                 and ARGS=--help lists the suites
 #   make test-changed
 #                 the quick tests that the uncommitted changes can affect; SINCE=HEAD~1 includes the last commit
 #   make check    format, lints and documentation; run it before a commit
 #   make docs     the manual as a site with search, at target/docs; needs mdBook, or micromamba to install it
-#   make qualify  everything that has not passed on this code, for hours; SUITES="fuzz bench" selects some
+#   make qualify  every kind of test once, before a release; needs root; STEPS="core bench" selects some,
+#                 and `cargo xtask qualify --help` lists them
 #   make tools    real etcd and its tools, at target/tools
-#   make more     the long suites; SUITES="history walks" selects some, BUDGET_S=600 stops after that many seconds
+#   make more     the long suites; SUITES="history walks" selects some, BUDGET_S=600 stops after that many seconds;
+#                 `cargo xtask more --help` lists them, and the ways to shorten them
 #   make simulate members on a simulated kernel with faults; ARGS="--days 10", ARGS="--seed 7 --trace"
 #   make chaos-membership SEED=1 WALKS=200 STEPS=30
 #                 random walks through memberships, with kills and cut links; AT_ONCE=2, TIME_S=200 for one walk
@@ -23,7 +26,7 @@
 #   make bench-faults
 #                 what Go clients notice of a sick member, next to etcd; needs root; ARGS="disk-hang --programs quorate"
 #   make bench-backup
-#                 backup and restore of 1 GB next to etcd's tools
+#                 backup and restore of 1 GB next to etcd's tools; needs 6 GB in the temporary directory
 #   make images   OCI layouts of quorate and quorate-operator, at target/images
 #   make release  archives, .deb and .rpm for amd64 and arm64, at target/dist; ARGS="--quick amd64" builds faster;
 #                 QUORATE_SIGNING_KEY=FINGERPRINT signs the checksums with GnuPG
@@ -41,11 +44,15 @@
 #                   with KUBECONFIG=... and REGISTRY=... only the scenarios, on that Kubernetes, without those that
 #                   break nodes; needs the images in the registry (make kube-images); ARGS="--keep" keeps the logs;
 #                   IMAGES=--quick uses images without optimisation, which build much faster
+#   make kube-scenarios
+#                   of these only the scenarios with IPv6, TLS, auth and the API server on Quorate
+#
+#   `cargo xtask help` lists further commands, and `cargo xtask help variables` the variables of the tests.
 
 # Tests are built for the whole workspace in one call. A single package, or programs without tests, would need other
 # features of the same libraries, and cargo would compile these once more.
 
-.PHONY: help run test test-all test-changed check docs qualify kube-scenarios test-profiles tools more simulate chaos-membership bench bench-size bench-operator bench-faults bench-backup image-etcd pgo release test-release need-rust need-go
+.PHONY: help run test test-all test-changed check docs qualify kube-scenarios kube-other-scenarios test-profiles tools more simulate chaos-membership bench bench-size bench-operator bench-faults bench-backup image-etcd pgo release test-release need-rust need-go
 .DEFAULT_GOAL := help
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
@@ -57,7 +64,7 @@ BUILD_RELEASE = cargo build --release --config tests/sim/lines.toml --package qu
 # $(call need,PROGRAM,HOW TO INSTALL IT)
 need = @command -v $(1) >/dev/null 2>&1 || { echo "$(1) is not installed or not on PATH; install it: $(2)" >&2; exit 1; }
 
-# $(call need_tests,TEST PROGRAM,FILTER): cargo passes if a filter matches no test, and `make qualify` would record a pass.
+# $(call need_tests,TEST PROGRAM,FILTER): cargo passes if a filter matches no test.
 need_tests = @cargo test --workspace --test $(1) $(2) -- --list | grep ': test$$' >/dev/null || \
 	{ echo "found no test $(2) in the program $(1); correct the filter in the Makefile, or the build" >&2; exit 1; }
 
@@ -87,13 +94,13 @@ docs: need-rust
 	@cargo xtask docs
 
 qualify: need-rust need-go
-	@cargo xtask qualify $(SUITES)
+	@cargo xtask qualify $(STEPS)
 
 tools: need-rust need-go
 	@cargo xtask tools
 
 more: need-rust
-	@cargo xtask more $(SUITES) $(if $(BUDGET_S),BUDGET_S=$(BUDGET_S))
+	@cargo xtask more $(SUITES) $(foreach name,BUDGET_S ROUNDS ONLY,$(if $($(name)),$(name)=$($(name))))
 
 simulate: need-rust
 	$(BUILD_RELEASE) --package sim --bin quorate --bin sim
@@ -169,14 +176,18 @@ test-kube: need-rust need-go
 else
 test-kube: need-rust need-go
 	@cargo xtask more operator operator-migration shards upgrade
-	@$(MAKE) --no-print-directory kube-scenarios
+	@$(MAKE) --no-print-directory kube-scenarios kube-other-scenarios
 endif
 
 kube-scenarios: kube-tools kube-images
-	@cargo xtask images $(IMAGES) etcd
 	cargo build --workspace --all-targets
 	@$(if $(IMAGES),QUORATE_BIN=$(abspath $(TARGET))/quick/quorate) \
 	$(KUBE_CLUSTER) test --store quorate --ip-families ipv6 $(ARGS)
+
+# Only IPv4 has the scenarios with the image `etcd` and with a migration.
+kube-other-scenarios: kube-tools kube-images
+	@cargo xtask images $(IMAGES) etcd
+	cargo build --workspace --all-targets
 	@$(KUBE_CLUSTER) test --store etcd --plain $(ARGS)
 	@$(KUBE_CLUSTER) test --nodes 1 --ip-families ipv6,ipv4 install helm_test three_members reach_every_family $(ARGS)
 	@$(KUBE_CLUSTER) test --nodes 1 --ip-families ipv4,ipv6 install helm_test three_members reach_every_family $(ARGS)

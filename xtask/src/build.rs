@@ -1,4 +1,4 @@
-//! Builds all programs and tests of the workspace, and lists the test programs.
+//! Builds the programs and tests of the workspace.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -8,45 +8,13 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::{Result, paths, steps};
-
-/// A test program that cargo has built.
-#[derive(Debug, Clone)]
-pub(crate) struct TestProgram {
-    /// The name of the crate.
-    pub(crate) package: String,
-    /// `lib`, or the name of the file in `tests/` or of the binary.
-    pub(crate) target: String,
-    pub(crate) file: PathBuf,
-    /// The directory of the package, in which its tests run, as with `cargo test`.
-    pub(crate) folder: PathBuf,
-    /// Which of its tests to run.
-    pub(crate) part: Part,
-}
-
-/// A subset of a program's tests, by prefixes of their names.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Part {
-    Only(Vec<&'static str>),
-    AllBut(Vec<&'static str>),
-}
-
-impl Part {
-    pub(crate) const ALL: Part = Part::AllBut(Vec::new());
-
-    pub(crate) fn matches(&self, test: &str) -> bool {
-        let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| test.starts_with(prefix));
-        match self {
-            Part::Only(prefixes) => has_prefix(prefixes),
-            Part::AllBut(prefixes) => !has_prefix(prefixes),
-        }
-    }
-}
+use crate::{Result, nextest, paths, steps};
 
 /// The result of a build.
 #[derive(Default, Clone)]
 pub(crate) struct Built {
-    pub(crate) tests: Vec<TestProgram>,
+    /// The test programs, as [`nextest::programs`] describes them.
+    pub(crate) tests: String,
     /// The other programs of the workspace by name; some tests start them.
     pub(crate) binaries: BTreeMap<String, PathBuf>,
 }
@@ -57,10 +25,10 @@ pub(crate) struct Built {
 pub(crate) fn everything() -> Result<Built> {
     // One call for programs and tests: the tests need more features of some libraries, so a
     // separate build would compile these libraries and everything that depends on them twice.
-    let mut built =
+    let built =
         cargo_json("build all programs and tests", &["build", "--workspace", "--all-targets"])?;
-    built.tests.sort_by(|a, b| (&a.package, &a.target).cmp(&(&b.package, &b.target)));
-    Ok(built)
+    // The same test programs. For `cargo test`, `--all-targets` would add those with `test = false`.
+    Ok(Built { tests: nextest::programs(&["--workspace", "--tests", "--benches"])?, ..built })
 }
 
 /// Builds `quorate` as for a release, and `quorate-backup`, which tests expect next to it. The
@@ -95,20 +63,18 @@ pub(crate) fn release_member() -> Result<Built> {
 pub(crate) fn with_failpoints() -> Result<Built> {
     let target = paths::workspace().join("target/failpoints");
     let target = target.display().to_string();
-    cargo_json(
-        "build with failpoints",
-        &[
-            "build",
-            "--package=quorate",
-            "--package=conformance",
-            "--bin=quorate",
-            "--test=conformance",
-            "--test=robustness",
-            "--features=quorate/failpoints",
-            "--target-dir",
-            &target,
-        ],
-    )
+    let selection = [
+        "--package=quorate",
+        "--package=conformance",
+        "--test=conformance",
+        "--test=robustness",
+        "--features=quorate/failpoints",
+        "--target-dir",
+        &target,
+    ];
+    let arguments = [&["build", "--bin=quorate"], &selection[..]].concat();
+    let built = cargo_json("build with failpoints", &arguments)?;
+    Ok(Built { tests: nextest::programs(&selection)?, ..built })
 }
 
 fn cargo_json(name: &str, arguments: &[&str]) -> Result<Built> {
@@ -136,44 +102,13 @@ fn cargo_json(name: &str, arguments: &[&str]) -> Result<Built> {
     Ok(built)
 }
 
-/// Records the program that a message of cargo describes; ignores other messages.
+/// Records the program that a message of cargo describes; ignores tests and other messages.
 fn add_program(message: &Value, built: &mut Built) {
-    let text = |value: &Value| value.as_str().map(str::to_owned);
-    if message["reason"] != "compiler-artifact" {
-        return;
-    }
-    let (Some(file), Some(target)) =
-        (text(&message["executable"]), text(&message["target"]["name"]))
-    else {
-        return;
-    };
-    let Some(manifest) = text(&message["manifest_path"]) else {
-        return;
-    };
-    let kind = text(&message["target"]["kind"][0]).unwrap_or_default();
-    let folder = PathBuf::from(manifest).parent().map(PathBuf::from).unwrap_or_default();
-    if message["profile"]["test"] == true {
-        let package = package_name(message["package_id"].as_str().unwrap_or_default());
-        let target = if kind == "lib" { "lib".to_owned() } else { target };
-        built.tests.push(TestProgram {
-            package,
-            target,
-            file: file.into(),
-            folder,
-            part: Part::ALL,
-        });
-    } else if kind == "bin" {
-        built.binaries.insert(target, file.into());
-    }
-}
-
-/// The name in a package id such as `path+file:///a/node/crates/wal#0.1.0` or
-/// `path+file:///a/node#quorate@0.1.0`.
-fn package_name(id: &str) -> String {
-    let (path, version) = id.rsplit_once('#').unwrap_or((id, ""));
-    match version.split_once('@') {
-        Some((name, _)) => name.to_owned(),
-        None => path.rsplit('/').next().unwrap_or(path).to_owned(),
+    if let Some(file) = message["executable"].as_str()
+        && let Some(name) = message["target"]["name"].as_str()
+        && message["profile"]["test"] == false
+    {
+        built.binaries.insert(name.to_owned(), file.into());
     }
 }
 
@@ -182,28 +117,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_package_id_names_its_package() {
-        assert_eq!(package_name("path+file:///a/node/crates/wal#0.1.0"), "wal");
-        assert_eq!(package_name("path+file:///a/node#quorate@0.1.0"), "quorate");
-    }
-
-    #[test]
-    fn test_programs_are_distinguished_from_other_programs() {
-        let mut built = Built { tests: Vec::new(), binaries: BTreeMap::new() };
-        let message = |kind: &str, name: &str, test: bool| {
-            serde_json::json!({
-                "reason": "compiler-artifact", "package_id": "path+file:///a/node/crates/wal#0.1.0",
-                "manifest_path": "/a/node/crates/wal/Cargo.toml", "executable": format!("/t/{name}"),
-                "target": {"kind": [kind], "name": name}, "profile": {"test": test},
-            })
-        };
-        add_program(&message("lib", "wal", true), &mut built);
-        add_program(&message("test", "crash", true), &mut built);
-        add_program(&message("bin", "quorate", false), &mut built);
+    fn a_program_is_distinguished_from_its_tests() {
+        let mut built = Built::default();
+        for (file, test) in [("/t/quorate", false), ("/t/deps/quorate-1", true)] {
+            let message = serde_json::json!({
+                "executable": file, "target": {"name": "quorate"}, "profile": {"test": test},
+            });
+            add_program(&message, &mut built);
+        }
         add_program(&serde_json::json!({"reason": "build-finished", "success": true}), &mut built);
-        let tests: Vec<&str> = built.tests.iter().map(|test| test.target.as_str()).collect();
-        assert_eq!(tests, ["lib", "crash"]);
-        assert_eq!(built.tests[0].folder, PathBuf::from("/a/node/crates/wal"));
-        assert_eq!(built.binaries["quorate"], PathBuf::from("/t/quorate"));
+        assert_eq!(built.binaries, [("quorate".to_owned(), PathBuf::from("/t/quorate"))].into());
     }
 }

@@ -8,8 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::readers::Runs;
-use crate::{Result, git, passes, steps, suites};
+use crate::{Result, git, steps, suites};
+
+/// Files and folders that neither a build nor a test reads. The other documents count as code,
+/// because tests run their commands.
+const ONLY_TEXT: &[&str] = &[
+    "ARCHITECTURE.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "docs/README.md",
+    "docs/decisions/",
+    "tests/README.md",
+    "tests/requirements.md",
+    "xtask/site/",
+];
 
 /// The packages whose tests start the programs or read the files of other packages, which no
 /// manifest shows.
@@ -46,10 +58,11 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
         [commit] if !commit.starts_with('-') => commit,
         _ => return Err(format!("expected at most one commit, found {arguments:?}")),
     };
-    if git::time_of(since).is_none() {
+    if !git::has_commit(since) {
         return Err(format!("SINCE is {since:?}, expected a commit of this clone, such as HEAD~1"));
     }
-    let files = passes::changed_code(since, Runs::Everything)?;
+    let mut files = git::changed_since(since)?;
+    files.retain(|file| !ONLY_TEXT.iter().any(|text| file.starts_with(text)));
     if files.is_empty() {
         println!(
             "No code differs from {since}. For committed changes: make test-changed SINCE=HEAD~1"

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::{Result, build, qualify, reference, runner, rustdoc, site, steps, suites, tidy};
+use crate::{Result, reference, rustdoc, site, steps, suites, tidy};
 
 /// With `--workspace`, this changes the features of no third-party crate, so none is checked again.
 const FAILPOINTS: &str = "--features=quorate/failpoints";
@@ -38,7 +38,6 @@ pub(crate) fn crds() -> Result<()> {
 /// the reference pages, and `bless version` all files that name the version.
 pub(crate) fn bless(crates: &[String]) -> Result<()> {
     if crates == ["reference"] || crates == ["edges"] {
-        qualify::update_table()?;
         return reference::write();
     }
     if crates == ["version"] {
@@ -46,27 +45,7 @@ pub(crate) fn bless(crates: &[String]) -> Result<()> {
         crds()?;
         return reference::write();
     }
-    let built = build::everything()?;
-    if let Some(unknown) =
-        crates.iter().find(|name| built.tests.iter().all(|test| test.package != **name))
-    {
-        return Err(format!("the workspace has no crate {unknown:?} with tests"));
-    }
-    let mut programs = built.tests.clone();
-    programs.retain(|test| crates.is_empty() || crates.contains(&test.package));
-    let mut environment = suites::environment(&built);
-    environment.push(("QUORATE_BLESS".into(), "1".into()));
-    let settings = runner::Settings {
-        deadline: None,
-        test_max: suites::TEST_MAX,
-        at_once: 1,
-        threads: 2,
-        environment: &environment,
-    };
-    let outcomes = runner::run(&programs, &settings, suites::print_outcome)?;
+    let blessed = suites::bless(crates);
     steps::step("changed files", Command::new("git").args(["diff", "--stat"]))?;
-    match outcomes.iter().map(|outcome| outcome.failed).sum::<usize>() {
-        0 => Ok(()),
-        failed => Err(format!("{failed} tests failed")),
-    }
+    blessed
 }

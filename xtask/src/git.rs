@@ -1,7 +1,6 @@
 //! Queries of the workspace's git repository.
 
 use std::process::Command;
-use std::time::{Duration, SystemTime};
 
 use crate::{Result, paths, steps};
 
@@ -18,10 +17,9 @@ pub(crate) fn commit() -> Option<String> {
     output(&["rev-parse", "HEAD"]).ok().map(|text| text.trim().to_owned())
 }
 
-/// When a commit was made; `None` if the repository does not have it.
-pub(crate) fn time_of(commit: &str) -> Option<SystemTime> {
-    let seconds = output(&["log", "-1", "--format=%ct", commit, "--"]).ok()?;
-    SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds.trim().parse().ok()?))
+/// Whether the repository has a commit of this name.
+pub(crate) fn has_commit(name: &str) -> bool {
+    output(&["rev-parse", "--verify", &format!("{name}^{{commit}}")]).is_ok()
 }
 
 /// The standard output of git in the workspace.

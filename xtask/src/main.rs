@@ -5,13 +5,13 @@
 //! evaluates their output.
 //!
 //! ```text
-//! ci    → tools next to one build of all tests → suites (suites.rs) → summary
+//! ci    → tools next to one build of all tests → suites (suites.rs) with nextest → summary
 //! changed → the packages that the changed files affect (changed.rs) → their quick suites
 //! check → fmt, clippy (also with failpoints), doc, tidy, the site
 //! docs  → the manual as a site with search (site.rs), in target/docs
 //! tidy  → the checks in tidy/: dependencies, circles of modules, licences, docs, links, linters
 //! more  → the long suites (more.rs), first those that have waited longest
-//! qualify → every suite that has not passed on this code (qualify.rs) → tests/qualified.md
+//! qualify → every kind of test once (qualify.rs) → a table of the results
 //! bench-operator → resource use of the operator, and write outages during its work (bench_operator.rs)
 //! tools → etcd, its tools and Kubernetes, built from Go modules into the user's cache
 //! images → release programs and their shared libraries, as OCI layouts in target/images
@@ -29,29 +29,29 @@ mod edges;
 mod fuzz;
 mod git;
 mod gofail;
+mod help;
 mod images;
 mod install;
 mod module_copy;
 mod more;
+mod nextest;
 mod packaged;
-mod passes;
 mod paths;
 mod qualify;
-mod readers;
 mod reference;
 mod release;
 mod releases;
 mod robustness;
-mod runner;
 mod rustdoc;
 mod site;
-mod speed;
 mod steps;
 mod suites;
 mod terminal;
+mod test_run;
 mod tidy;
 mod tools;
 mod upstream;
+mod variables;
 
 use std::process::ExitCode;
 
@@ -95,6 +95,10 @@ fn run(arguments: &[String]) -> Result<()> {
         "docs" => site::command(),
         "crds" => check::crds(),
         "bless" => check::bless(rest),
+        "help" if rest == ["variables"] => {
+            print!("{}", variables::help_text());
+            Ok(())
+        }
         "help" | "--help" | "-h" => {
             print!("{HELP}");
             Ok(())
@@ -124,11 +128,12 @@ cargo xtask COMMAND
   sign DIRECTORY  sign the checksums of an earlier build with that key
   check           cargo fmt --check, clippy (also with failpoints) and cargo doc without warnings, tidy, docs
   ci [SUITE..]    build the tools and the tests, then run all suites (= make test-all) or the named ones;
-                  --core selects those that need only Rust and etcd (= make test), --large the others
+                  --core selects those that need only Rust and etcd (= make test), --large the others;
+                  --help lists the suites
   changed [COMMIT] run the quick tests that the changes since HEAD or COMMIT can affect (= make test-changed)
-  more [SUITE..]  run the long suites; BUDGET_S=600 in the environment or as an argument stops after 600 seconds
-  qualify [SUITE..] run what has not passed on this code, and record it in tests/qualified.md (= make qualify)
-  bench-operator  measure the operator with release programs; fails if a target is missed (= make bench-operator);
+  more [SUITE..]  run the long suites (= make more); --help lists them, and the ways to shorten them
+  qualify [STEP..] run every kind of test once, as before a release (= make qualify); --help lists the steps
+  bench-operator  measure the operator with release programs, next to its goals (= make bench-operator);
                   --json, --quick, --only PART, --rounds N, --clusters N, --rest SECONDS
   fuzz [TARGET] [SECONDS] run the fuzz targets of http2 and x509 with coverage feedback, each for 60 seconds;
                   TARGET is a part of their names, such as x509 or hpack; a file in place of SECONDS repeats that input
@@ -140,7 +145,7 @@ cargo xtask COMMAND
   bless [CRATE..] record the expected output of tests again, for all crates or the named ones; review the diff;
                   `bless reference` writes only the pages that docs/reference has from the code;
                   `bless version` writes the version of Cargo.toml into the charts, Containerfiles and examples
-  help            print this text
+  help            print this text; `help variables` lists the environment variables of the tests
 
 QUORATE_TESTS=all   treat a skipped test or linter (for example because a tool is missing) as a failure
 ";

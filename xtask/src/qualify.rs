@@ -1,160 +1,119 @@
-//! `qualify`: runs everything that a release must pass, and records each pass (passes.rs).
+//! `qualify`: the gate of a release, which runs every kind of test once.
 //!
-//! Only a whole suite counts: all its rounds, without a budget and without a skipped test. The table
-//! is written after each pass, so the next run continues with the suites that have not passed on
-//! this code. A failure does not stop the other suites.
+//! A step is a line for the shell, so the command that repeats a failure is the one that failed. A
+//! failure does not stop the other steps, and nothing is kept from one run to the next. The steps are
+//! short variants; all rounds and all data are in `make more` and in the targets without arguments.
 
 use std::time::{Duration, Instant};
 
-use crate::passes::{self, Pass, Passes};
-use crate::readers::Runs;
-use crate::{Result, git, more, steps};
+use crate::{Result, git, help, steps};
 
-/// A suite that consists of targets of `make`.
-struct MakeSuite {
-    /// In the table.
+struct Step {
     name: &'static str,
-    targets: &'static [&'static str],
-    runs: Runs,
+    /// Expected on two cores, if all programs and tools are built.
+    minutes: u64,
+    command: &'static str,
 }
 
-const fn suite(name: &'static str, targets: &'static [&'static str], runs: Runs) -> MakeSuite {
-    MakeSuite { name, targets, runs }
+const fn step(name: &'static str, minutes: u64, command: &'static str) -> Step {
+    Step { name, minutes, command }
 }
 
-const BEFORE_LONG_SUITES: &[MakeSuite] = &[suite("test-all", &["test-all"], Runs::Everything)];
-const AFTER_LONG_SUITES: &[MakeSuite] = &[
-    suite("test-profiles", &["test-profiles"], Runs::Only(&["e2e"])),
-    // These two are commands of the member's program.
-    suite("bench", &["bench"], Runs::Only(&[])),
-    suite("bench-size", &["bench-size"], Runs::Only(&[])),
-    suite("bench-faults", &["bench-faults"], Runs::Only(&["faults"])),
-    suite("bench-backup", &["bench-backup"], Runs::Only(&["kubetest"])),
-    suite("bench-operator", &["bench-operator"], Runs::Only(&["kubetest"])),
-    // The other half of `make test-kube` consists of long suites, which have their own rows.
-    suite("test-kube", &["kube-scenarios"], Runs::Only(&["kubecluster"])),
-    suite("test-release", &["release", "test-release"], Runs::Only(&["release"])),
+/// The steps that fail most often and need the fewest builds come first.
+#[rustfmt::skip]
+const STEPS: &[Step] = &[
+    step("check", 2, "make check"),
+    step("core", 10, "make test"),
+    step("large", 17, "make test-all ARGS=--large"),
+    step("model-checkers", 2, "make more SUITES='schedules planner-whole' ROUNDS=1"),
+    step("differential", 5, "make more SUITES=model ROUNDS=1"),
+    step("fuzzers", 3, "make more SUITES='fuzz fuzz-coverage' QUORATE_FUZZ_S=30"),
+    // The large tier has the quick functions of etcd's other suites.
+    step("etcd-suites", 2, "make more SUITES='etcd-robustness etcd-regressions' ROUNDS=1"),
+    // From here to the benchmarks, the steps share one release build of the member.
+    step("simulation", 1, "make more SUITES=simulation ROUNDS=1"),
+    step("kubernetes-suites", 3, "make more SUITES=kube-storage"),
+    step("applications", 5, "make more SUITES=applications"),
+    // One test for each of the two procedures.
+    step("migration", 2, "make more SUITES=migration ONLY=with_tls_is QUORATE_MIGRATION_MB=100"),
+    step("operator-migration", 2, "make more SUITES=operator-migration ONLY=of_bitnami_moves QUORATE_MIGRATION_MB=100"),
+    step("upgrade", 1, "make more SUITES=upgrade"),
+    step("profiles", 1, "make test-profiles"),
+    step("bench", 4, "make bench ARGS=--quick"),
+    step("bench-size", 2, "make bench-size ARGS='--keys 100000 --many 50000'"),
+    step("bench-backup", 1, "make bench-backup"),
+    // A fault of the disk, of the network and of the process.
+    step("bench-faults", 2, "make bench-faults ARGS='disk-hang-leader isolated-leader pause-follower'"),
+    step("bench-operator", 3, "make bench-operator ARGS='--quick --only outages'"),
+    // These two test what is around the programs, so they save the time of further optimised builds.
+    step("kubernetes", 18, "make kube-scenarios IMAGES=--quick"),
+    step("packages", 10, "make release ARGS='--quick amd64' && make test-release ARCHITECTURES=amd64"),
+];
+
+/// The variables of `make` that would reach the steps, and change what they run.
+const MAKE_VARIABLES: &[&str] = &[
+    "ARCHITECTURES",
+    "ARGS",
+    "BUDGET_S",
+    "IMAGES",
+    "MAKEFLAGS",
+    "MFLAGS",
+    "ONLY",
+    "ROUNDS",
+    "STEPS",
+    "SUITES",
 ];
 
 /// Variables of the tests that do not change what they check.
 const HARMLESS_VARIABLES: &[&str] =
     &["QUORATE_TESTS", "QUORATE_KUBE_DIR", "QUORATE_KUBE_NO_INSTALL"];
 
-/// The length of a commit hash in the table, as in `quorate --version`.
-const HASH_DIGITS: usize = 10;
+/// The result of a step.
+struct Ran {
+    step: &'static Step,
+    has_passed: bool,
+    took: Duration,
+}
 
-/// `cargo xtask qualify [SUITE..]`
+/// `cargo xtask qualify [STEP..]`
 pub(crate) fn command(chosen: &[String]) -> Result<()> {
-    let all = names();
-    if let Some(unknown) = chosen.iter().find(|name| !all.contains(&name.as_str())) {
-        return Err(format!("unknown suite {unknown:?}, expected {}", all.join(", ")));
-    }
-    let variables = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    if let Some(variable) = variables.into_iter().find(|name| changes_tests(name)) {
-        return Err(format!("{variable} is set, which can change what the tests check; unset it"));
-    }
-    let mut commit = git::commit().ok_or("a pass belongs to a commit; run this in a clone")?;
-    commit.truncate(HASH_DIGITS);
-    is_checked_out(&commit, Runs::Everything)?;
-
-    let wanted: Vec<&str> = match chosen {
-        [] => all.clone(),
-        _ => chosen.iter().map(String::as_str).collect(),
-    };
-    let has_passed =
-        |passes: &Passes, suite: &str| passes.of(suite).is_some_and(|pass| pass.holds(runs(suite)));
-    let mut failed = Vec::new();
-    // Every time: it is short, and reads the pages whose changes do not invalidate a pass.
-    if chosen.is_empty() && make("check", &["check"]).is_err() {
-        failed.push("check");
-    }
-    for suite in wanted {
-        if has_passed(&Passes::read()?, suite) {
-            println!("== qualify: {suite} has already passed on this code");
-            continue;
-        }
-        println!("== qualify: {suite}");
-        let runs = runs(suite);
-        is_checked_out(&commit, runs)?;
-        let written = passes::write_times(runs)?;
-        let result = run(suite);
-        // The result of a suite during which the code changed belongs to no commit.
-        is_checked_out(&commit, runs)?;
-        let written_now = passes::write_times(runs)?;
-        let rewritten = written.iter().find(|(file, time)| written_now.get(*file) != Some(time));
-        let result = match rewritten {
-            Some((file, _)) => Err(format!("{file} was written while the suite ran")),
-            None => result,
-        };
-        match result {
-            Ok(took) => {
-                println!("== qualify: {suite} passed in {}", passes::duration(took));
-                let pass = Pass { commit: commit.clone(), took };
-                passes::update(&passes::path(), &all, |passes| passes.record(suite, pass))?;
-            }
-            Err(error) => {
-                println!("== qualify: {suite} failed: {error}");
-                failed.push(suite);
-            }
-        }
-    }
-    let passes = Passes::read()?;
-    let open: Vec<&str> = all.iter().copied().filter(|suite| !has_passed(&passes, suite)).collect();
-    println!(
-        "\nqualify: {} of {} suites have passed on this code",
-        all.len() - open.len(),
-        all.len()
-    );
-    if !open.is_empty() {
-        println!("qualify: not passed: {}", open.join(", "));
-    }
-    if failed.is_empty() {
+    if help::is_wanted(chosen) {
+        print!("{}", help_text());
         return Ok(());
     }
-    let commands: Vec<String> = failed.iter().map(|suite| repeat_command(suite)).collect();
-    Err(format!("failed: {}; repeat with {}", failed.join(", "), commands.join(", ")))
-}
-
-/// The command that runs a suite again, also with uncommitted changes.
-fn repeat_command(suite: &str) -> String {
-    match make_suite(suite) {
-        Some(found) => format!("`make {}`", found.targets.join(" ")),
-        None if suite == "check" => "`make check`".to_owned(),
-        None => format!("`make more SUITES={suite}`"),
+    let steps = select(chosen)?;
+    let mut variables = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    if let Some(variable) = variables.find(|name| changes_tests(name)) {
+        return Err(format!("{variable} is set, which can change what the tests check; unset it"));
+    }
+    let code = describe_code();
+    let ran: Vec<Ran> = steps.into_iter().map(run).collect();
+    print!("\nqualify: {code}\n\n{}", report(&ran));
+    match ran.iter().filter(|ran| !ran.has_passed).count() {
+        0 => Ok(()),
+        failed => Err(format!("{failed} of {} steps failed", ran.len())),
     }
 }
 
-/// `None` for a long suite.
-fn make_suite(name: &str) -> Option<&'static MakeSuite> {
-    BEFORE_LONG_SUITES.iter().chain(AFTER_LONG_SUITES).find(|suite| suite.name == name)
+fn help_text() -> String {
+    let row = |step: &Step| (step.name, format!("{} min: {}", step.minutes, step.command));
+    format!(
+        "cargo xtask qualify [STEP..]\nmake qualify [STEPS=\"STEP..\"]\n\n\
+         Runs every kind of test once, or the named steps; a skipped test is a failure. Needs root.\n\
+         On two cores that takes about {} minutes, without the builds.\n\n{}",
+        STEPS.iter().map(|step| step.minutes).sum::<u64>(),
+        help::table(STEPS.iter().map(row))
+    )
 }
 
-fn runs(suite: &str) -> Runs {
-    let of_make = make_suite(suite).map(|found| found.runs);
-    of_make.or_else(|| more::runs(suite)).unwrap_or(Runs::Everything)
-}
-
-/// All suites, in the order of a run and of the table.
-pub(crate) fn names() -> Vec<&'static str> {
-    let of = |suites: &'static [MakeSuite]| suites.iter().map(|suite| suite.name);
-    of(BEFORE_LONG_SUITES).chain(more::names()).chain(of(AFTER_LONG_SUITES)).collect()
-}
-
-/// For `tidy`: the table has a row for each suite, and no other.
-pub(crate) fn check_table() -> Result<Option<String>> {
-    let page = Passes::read()?.page(&names());
-    let is_current = std::fs::read_to_string(passes::path()).is_ok_and(|text| text == page);
-    Ok((!is_current).then(|| {
-        format!(
-            "{} does not list the current suites; run `cargo xtask bless reference`",
-            passes::FILE
-        )
-    }))
-}
-
-/// Adds the rows of new suites, and removes those of deleted ones.
-pub(crate) fn update_table() -> Result<()> {
-    passes::update(&passes::path(), &names(), |_| {})
+fn select(chosen: &[String]) -> Result<Vec<&'static Step>> {
+    if let Some(unknown) = chosen.iter().find(|name| STEPS.iter().all(|step| step.name != *name)) {
+        return Err(format!(
+            "unknown step {unknown:?}; `cargo xtask qualify --help` lists the steps"
+        ));
+    }
+    let is_chosen = |step: &&Step| chosen.is_empty() || chosen.iter().any(|name| name == step.name);
+    Ok(STEPS.iter().filter(is_chosen).collect())
 }
 
 fn changes_tests(variable: &str) -> bool {
@@ -162,64 +121,117 @@ fn changes_tests(variable: &str) -> bool {
     is_of_tests && !HARMLESS_VARIABLES.contains(&variable)
 }
 
-fn is_checked_out(commit: &str, suite: Runs) -> Result<()> {
-    match passes::changed_code(commit, suite)?.first() {
-        None => Ok(()),
-        Some(file) => Err(format!(
-            "{file} is new or has changed since the commit {commit}, to which the passes belong; \
-             commit or undo that, and run `make qualify` again"
-        )),
-    }
+fn describe_code() -> String {
+    let commit = git::commit().unwrap_or_else(|| "unknown".into());
+    let is_changed = git::changed_since("HEAD").is_ok_and(|files| !files.is_empty());
+    format!("commit {commit}{}", if is_changed { ", with uncommitted changes" } else { "" })
 }
 
-fn run(suite: &str) -> Result<Duration> {
-    match make_suite(suite) {
-        Some(found) => make(suite, found.targets),
-        None => more::whole(suite),
-    }
-}
-
-fn make(name: &str, targets: &[&str]) -> Result<Duration> {
+fn run(step: &'static Step) -> Ran {
     let start = Instant::now();
-    let mut make = steps::in_workspace("make".as_ref());
-    // The arguments of `make qualify` must not reach these targets: ARGS=--quick would shorten them.
-    for variable in ["MAKEFLAGS", "MFLAGS", "ARCHITECTURES", "ARGS", "IMAGES", "SUITES"] {
-        make.env_remove(variable);
+    let mut shell = steps::in_workspace("sh".as_ref());
+    for variable in MAKE_VARIABLES {
+        shell.env_remove(variable);
     }
-    steps::step(name, make.env("QUORATE_TESTS", "all").args(targets))?;
-    Ok(start.elapsed())
+    shell.env("QUORATE_TESTS", "all").args(["-c", step.command]);
+    let name = format!("qualify: {}, about {} min", step.name, step.minutes);
+    let result = steps::step(&name, &mut shell).inspect_err(|error| println!("== {error}"));
+    Ran { step, has_passed: result.is_ok(), took: start.elapsed() }
+}
+
+/// The table of the results, and the commands that repeat the failures.
+fn report(ran: &[Ran]) -> String {
+    let row = |name: &str, has_passed: bool, took: Duration, minutes: u64| {
+        let result = if has_passed { "passed" } else { "FAILED" };
+        let seconds = took.as_secs();
+        format!("{name:20}{result:8}{:3} min {:2} s{minutes:6} min\n", seconds / 60, seconds % 60)
+    };
+    let mut text = format!("{:20}{:8}{:>12}{:>10}\n", "step", "result", "duration", "expected");
+    for Ran { step, has_passed, took } in ran {
+        text += &row(step.name, *has_passed, *took, step.minutes);
+    }
+    text += &row(
+        "all",
+        ran.iter().all(|ran| ran.has_passed),
+        ran.iter().map(|ran| ran.took).sum(),
+        ran.iter().map(|ran| ran.step.minutes).sum(),
+    );
+    for Ran { step, .. } in ran.iter().filter(|ran| !ran.has_passed) {
+        text += &format!("\nRepeat {0} with `make qualify STEPS={0}`, which runs:\n", step.name);
+        text += &format!("  {}\n", step.command);
+    }
+    text
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{more, variables};
+
+    /// The words of a step's command, without quotes.
+    fn words(step: &Step) -> Vec<&'static str> {
+        step.command.split([' ', '\'']).filter(|word| !word.is_empty()).collect()
+    }
+
+    /// A third is left for a slower machine.
+    #[test]
+    fn the_steps_are_expected_to_take_at_most_100_of_the_150_minutes() {
+        assert!(STEPS.iter().map(|step| step.minutes).sum::<u64>() <= 100);
+    }
 
     #[test]
-    fn every_target_that_tests_or_measures_is_a_part() {
+    fn every_target_that_tests_or_measures_is_in_a_step() {
         let makefile = include_str!("../../Makefile");
         let defined: Vec<&str> =
             makefile.lines().filter_map(|line| Some(line.split_once(':')?.0)).collect();
-        let suites = BEFORE_LONG_SUITES.iter().chain(AFTER_LONG_SUITES);
-        for target in suites.flat_map(|suite| suite.targets) {
+        let words: Vec<&str> = STEPS.iter().flat_map(words).collect();
+        let used: Vec<&str> =
+            words.windows(2).filter(|two| two[0] == "make").map(|two| two[1]).collect();
+        for target in &used {
             assert!(defined.contains(target), "the Makefile has no target {target}");
         }
-        let names = names();
         for target in defined {
-            // `test-all` contains the tests of `test` and `test-changed`.
-            let is_part = target.starts_with("bench") || target.starts_with("test-");
-            assert!(!is_part || target == "test-changed" || names.contains(&target), "{target}");
+            let is_test = target.starts_with("bench") || target.starts_with("test");
+            // `test` has the tests of the first, and `kube-scenarios` is a part of the second.
+            let is_covered = ["test-changed", "test-kube"].contains(&target);
+            assert!(!is_test || is_covered || used.contains(&target), "{target}");
         }
     }
 
     #[test]
-    fn suites_have_different_names() {
-        let names = names();
-        let different: std::collections::BTreeSet<_> = names.iter().collect();
-        assert_eq!(different.len(), names.len());
+    fn the_suites_and_variables_of_the_steps_exist() {
+        for step in STEPS.iter().filter(|step| step.command.starts_with("make more ")) {
+            let mut arguments = Vec::new();
+            for word in &words(step)[2..] {
+                match word.split_once('=') {
+                    Some(("SUITES", "")) => {}
+                    Some(("SUITES", suite)) => arguments.push(suite.to_owned()),
+                    Some((name, _)) if variables::is_listed(name) => {}
+                    _ => arguments.push((*word).to_owned()),
+                }
+            }
+            assert_eq!(more::check_arguments(&arguments), Ok(()), "{}", step.name);
+        }
     }
 
     #[test]
-    fn variables_that_can_shorten_a_suite_are_rejected() {
+    fn the_report_has_each_result_and_the_command_of_each_failure() {
+        const TWO: &[Step] = &[step("good", 1, "true"), step("bad", 2, "true && false")];
+        let mut ran: Vec<Ran> = TWO.iter().map(run).collect();
+        ran[0].took = Duration::from_secs(61);
+        ran[1].took = Duration::from_secs(5);
+        assert_eq!(
+            report(&ran),
+            "step                result      duration  expected\n\
+             good                passed    1 min  1 s     1 min\n\
+             bad                 FAILED    0 min  5 s     2 min\n\
+             all                 FAILED    1 min  6 s     3 min\n\
+             \nRepeat bad with `make qualify STEPS=bad`, which runs:\n  true && false\n"
+        );
+    }
+
+    #[test]
+    fn variables_that_can_shorten_a_step_are_rejected() {
         for variable in ["QUORATE_MIGRATION_MB", "QUORATE_BIN", "PROPTEST_CASES"] {
             assert!(changes_tests(variable), "{variable}");
         }

@@ -24,7 +24,7 @@ mod syntax;
 pub(crate) mod version;
 
 use crate::edges::CRATES;
-use crate::{Result, paths, qualify, reference, suites, upstream};
+use crate::{Result, paths, reference, suites, upstream};
 use graph::Graph;
 
 /// `cargo xtask tidy`
@@ -53,7 +53,6 @@ pub(crate) fn command() -> Result<()> {
     problems.extend(upstream::check(&texts, &upstream::version()?));
     problems.extend(version::check(&texts));
     problems.extend(reference::check());
-    problems.extend(qualify::check_table()?);
     if problems.is_empty() {
         println!(
             "tidy: {} crates, {} packages with their dependencies, no problems",

@@ -7,7 +7,8 @@ use std::io::{self, Write as _};
 use std::sync::Once;
 use std::{env, panic, thread};
 
-/// With `QUORATE_PRINT_PANICS`, which the test runner sets, each later panic is also printed at once.
+/// With `QUORATE_PRINT_PANICS`, which xtask sets for the tests that share a process,
+/// each later panic is also printed at once.
 pub(crate) fn print_at_once() {
     static HOOK: Once = Once::new();
     // A thread that panics cannot change the hook.

@@ -45,9 +45,9 @@ fn built(package: &str) -> PathBuf {
     path
 }
 
-/// Reports that a test was skipped. The test runner prints the reasons at its end.
+/// Reports that a test was skipped. xtask prints the reasons at its end.
 ///
-/// # Panics With `QUORATE_TESTS=all` outside of the test runner, where nothing else would notice.
+/// # Panics With `QUORATE_TESTS=all` outside of xtask, where nothing else would notice.
 pub fn report_skipped_test(test: &str, reason: &str) {
     eprintln!("skipped: {test}: {reason}");
     if let Some(path) = std::env::var_os("QUORATE_SKIPPED_FILE") {

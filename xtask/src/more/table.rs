@@ -1,28 +1,38 @@
-//! The table of the long suites.
+//! The table of the long suites. `cargo xtask more --help` prints it.
 
-use crate::suites;
+use crate::{packaged, releases, tools};
 
 pub(super) struct LongSuite {
     pub(super) name: &'static str,
-    /// If empty, all packages of the suite `fast`.
-    pub(super) packages: &'static [&'static str],
-    /// Prefixes of test names; if empty, all tests.
-    pub(super) only: &'static [&'static str],
+    /// What one round does.
+    pub(super) about: &'static str,
+    pub(super) tests: Tests,
+    /// The toolsets that it needs in addition to those that `make test-all` has for its packages.
+    pub(super) tools: &'static [&'static str],
     /// The seeds of one round. The tests receive the first one as `QUORATE_SEED_FIRST`.
     pub(super) seeds: Seeds,
-    /// Cases of a property test, set as `PROPTEST_CASES`.
-    pub(super) cases: u64,
     /// Environment variables that select the long variants of the tests.
     pub(super) environment: &'static [(&'static str, &'static str)],
-    /// How many programs run concurrently, and how many tests in each.
+    /// How many tests run concurrently.
     pub(super) at_once: usize,
     /// Number of rounds without a budget.
     pub(super) rounds: u64,
-    /// Timeout of a test: three times what the longest one needs on the reference machine.
-    pub(super) test_max_s: u64,
+    /// Three times what the longest test needs on two recent cores. Old ones have half their speed,
+    /// so a test counts as hanging after twice this time.
+    pub(super) slow_s: u64,
     /// Takes too long to run or to build, and therefore does not run with a budget.
     pub(super) only_without_budget: bool,
     pub(super) member: Member,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Tests {
+    /// Those of a suite of `make test-all`, and the packages whose tools they need.
+    OfSuite(&'static str, &'static [&'static str]),
+    /// Packages, and prefixes of the names of their tests; without a prefix, all their tests.
+    Named(&'static [&'static str], &'static [&'static str]),
+    /// Another command of xtask, which builds what it needs and has its own time limits.
+    Xtask(&'static [&'static str]),
 }
 
 /// The build of the member that a suite starts.
@@ -57,210 +67,184 @@ impl Seeds {
     }
 }
 
+/// What a row does not state.
+const USUAL: LongSuite = LongSuite {
+    name: "",
+    about: "",
+    tests: Tests::Named(&[], &[]),
+    tools: &[],
+    seeds: Seeds::None,
+    environment: &[],
+    at_once: 1,
+    rounds: 1,
+    slow_s: 600,
+    only_without_budget: false,
+    member: Member::Test,
+};
+
 pub(super) const LONG_SUITES: &[LongSuite] = &[
     LongSuite {
         name: "properties",
-        packages: &[],
-        only: &[],
+        about: "the suite `fast` with more seeds, and 2000 cases of each property",
+        tests: Tests::OfSuite("fast", &[]),
         seeds: Seeds::Usual { most: 3_000 },
-        cases: 2_000,
-        environment: &[],
-        at_once: 2,
+        environment: &[("PROPTEST_CASES", "2000")],
+        at_once: 4,
         rounds: 5,
-        test_max_s: 400,
-        only_without_budget: false,
-        member: Member::Test,
+        slow_s: 400,
+        ..USUAL
     },
-    // Simulated clusters with new seeds.
     LongSuite {
         name: "simulation",
-        packages: &["sim"],
-        only: &["seeds_hold"],
+        about: "20 new seeds of the simulation",
+        tests: Tests::Named(&["sim"], &["seeds_hold"]),
         seeds: Seeds::Count(20),
-        cases: 0,
-        environment: &[],
-        at_once: 1,
         rounds: 10,
-        test_max_s: 600,
-        only_without_budget: false,
         member: Member::Release,
+        ..USUAL
     },
-    // New orders of the threads of the executor, the inboxes and the committer.
     LongSuite {
         name: "schedules",
-        packages: &["modelcheck", "modelstd"],
-        only: &[],
+        about: "4000 new orders of the threads in each scenario of the model checker",
+        tests: Tests::Named(&["modelcheck", "modelstd"], &[]),
         seeds: Seeds::Count(4_000),
-        cases: 0,
-        environment: &[],
-        at_once: 2,
+        at_once: 4,
         rounds: 5,
-        test_max_s: 300,
-        only_without_budget: false,
-        member: Member::Test,
+        slow_s: 300,
+        ..USUAL
     },
-    // Three minutes for each of the fuzz targets, with new seeds; most parsers are not optimised.
     LongSuite {
         name: "fuzz",
-        packages: &[
-            "backend",
-            "dns",
-            "e2e",
-            "http2",
-            "quorate-backup",
-            "rafthttp",
-            "rpc",
-            "snap",
-            "wal",
-            "x509",
-        ],
-        only: &["fuzz::"],
+        about: "three minutes for each target of the seeded fuzzer",
+        tests: Tests::Named(
+            &[
+                "backend",
+                "dns",
+                "e2e",
+                "http2",
+                "quorate-backup",
+                "rafthttp",
+                "rpc",
+                "snap",
+                "wal",
+                "x509",
+            ],
+            &["fuzz::"],
+        ),
         seeds: Seeds::Usual { most: 20_000 },
-        cases: 0,
         environment: &[("QUORATE_FUZZ_S", "180")],
-        at_once: 7,
-        rounds: 1,
-        test_max_s: 600,
-        only_without_budget: false,
-        member: Member::Test,
+        // All targets at once, because each runs for a fixed time.
+        at_once: 32,
+        ..USUAL
     },
-    // Other generated requests to the JSON gateways of etcd and of Quorate.
+    LongSuite {
+        name: "fuzz-coverage",
+        about: "the fuzzers of HTTP/2 and of certificates that coverage guides",
+        tests: Tests::Xtask(&["fuzz"]),
+        only_without_budget: true,
+        ..USUAL
+    },
     LongSuite {
         name: "gateway",
-        packages: &["e2e"],
-        only: &["gateway::generated"],
+        about: "10 new seeds of generated requests to the JSON gateway, on etcd and on Quorate",
+        tests: Tests::Named(&["e2e"], &["gateway::generated"]),
         seeds: Seeds::Count(10),
-        cases: 0,
-        environment: &[],
         at_once: 3,
         rounds: 5,
-        test_max_s: 600,
-        only_without_budget: false,
-        member: Member::Test,
+        ..USUAL
     },
-    // Other generated requests, which a model of etcd's documentation judges.
     LongSuite {
         name: "model",
-        packages: &["e2e"],
-        only: &["model::"],
+        about: "20 new seeds of generated requests on Quorate, on etcd and on a cluster of both, \
+                which a model of etcd's documentation judges",
+        tests: Tests::Named(&["e2e"], &["model::"]),
         seeds: Seeds::Count(20),
-        cases: 0,
-        environment: &[],
         at_once: 3,
         rounds: 5,
-        test_max_s: 600,
-        only_without_budget: false,
-        member: Member::Test,
+        ..USUAL
     },
-    // Other sequences of HTTP/2 frames on etcd and on Quorate, and longer floods.
     LongSuite {
         name: "http2",
-        packages: &["e2e"],
-        only: &["connections::compared", "connections::floods"],
+        about: "1000 new sequences of HTTP/2 frames on etcd and on Quorate, and floods of five \
+                seconds each",
+        tests: Tests::Named(&["e2e"], &["connections::compared", "connections::floods"]),
         seeds: Seeds::Count(1_000),
-        cases: 0,
         environment: &[("QUORATE_FLOOD_S", "5")],
         at_once: 2,
         rounds: 3,
-        test_max_s: 300,
-        only_without_budget: false,
-        member: Member::Test,
+        slow_s: 300,
+        ..USUAL
     },
-    // Longer walks of administrators' procedures, with four versions of etcd and with Quorate.
     LongSuite {
         name: "procedures",
-        packages: &["e2e"],
-        only: &["procedures::walk"],
+        about: "random sequences of 12 administrative procedures, with four versions of etcd and \
+                with Quorate",
+        tests: Tests::Named(&["e2e"], &["procedures::walk"]),
         seeds: Seeds::Count(2),
-        cases: 0,
         environment: &[("QUORATE_PROCEDURE_STEPS", "12")],
         at_once: 2,
         rounds: 10,
-        test_max_s: 400,
-        only_without_budget: false,
-        member: Member::Test,
+        slow_s: 400,
+        ..USUAL
     },
-    // The messages of etcd's log that only appear after a long stall.
     LongSuite {
         name: "logs",
-        packages: &["e2e"],
-        only: &["logs::long::"],
-        seeds: Seeds::None,
-        cases: 0,
-        environment: &[],
+        about: "the messages of etcd's log after a long stall and with a peer of another \
+                cluster, on etcd and on Quorate",
+        tests: Tests::Named(&["e2e"], &["logs::long::"]),
         at_once: 2,
-        rounds: 1,
-        test_max_s: 200,
-        only_without_budget: false,
-        member: Member::Test,
+        slow_s: 200,
+        ..USUAL
     },
-    // Other kills than in `make test`, and for longer.
     LongSuite {
         name: "history",
-        packages: &["robustness"],
-        only: &["a_history", "compactions::"],
+        about: "two minutes of kills, and a check that the history is linearizable",
+        tests: Tests::Named(&["robustness"], &["a_history", "compactions::"]),
         seeds: Seeds::Count(1),
-        cases: 0,
         environment: &[("QUORATE_HISTORY_S", "120")],
-        at_once: 1,
         rounds: 5,
-        test_max_s: 450,
-        only_without_budget: false,
+        slow_s: 450,
         member: Member::Release,
+        ..USUAL
     },
-    // Other random sequences of membership changes than in `make test`, and longer ones.
     LongSuite {
         name: "walks",
-        packages: &["robustness"],
-        only: &["walks::"],
+        about: "four random sequences of 30 membership changes, with kills and cut links",
+        tests: Tests::Named(&["robustness"], &["walks::"]),
         seeds: Seeds::Count(4),
-        cases: 0,
         environment: &[
             ("QUORATE_WALKS", "4"),
             ("QUORATE_WALK_STEPS", "30"),
             ("QUORATE_WALK_S", "150"),
         ],
-        at_once: 1,
         rounds: 5,
-        test_max_s: 500,
-        only_without_budget: false,
-        member: Member::Test,
+        slow_s: 500,
+        ..USUAL
     },
-    // Membership changes in all tested situations, on etcd and on Quorate.
     LongSuite {
         name: "table",
-        packages: &["e2e"],
-        only: &["membership::table"],
-        seeds: Seeds::None,
-        cases: 0,
+        about: "membership changes in all listed situations, on etcd and on Quorate",
+        tests: Tests::Named(&["e2e"], &["membership::table"]),
         environment: &[("QUORATE_TABLE", "all")],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 350,
-        only_without_budget: false,
-        member: Member::Test,
+        slow_s: 350,
+        ..USUAL
     },
-    // Other sequences of calls of locks and elections next to etcd, and ten thousand waiters.
     LongSuite {
         name: "locks",
-        packages: &["e2e"],
-        only: &["locks::"],
+        about: "new sequences of calls of locks and elections next to etcd, and ten thousand \
+                waiters on one lock",
+        tests: Tests::Named(&["e2e"], &["locks::"]),
         seeds: Seeds::Usual { most: 1 },
-        cases: 0,
         environment: &[("QUORATE_LOCK_WAITERS", "10000")],
         at_once: 2,
         rounds: 5,
-        test_max_s: 200,
-        only_without_budget: false,
-        member: Member::Test,
+        slow_s: 200,
+        ..USUAL
     },
-    // The planner's model with two faults and two user requests, until the time limit.
     LongSuite {
         name: "planner",
-        packages: &["planner"],
-        only: &["model::the_plan_never", "model::no_"],
-        seeds: Seeds::None,
-        cases: 0,
+        about: "the planner's model with two faults and two user requests, until a time limit",
+        tests: Tests::Named(&["planner"], &["model::the_plan_never", "model::no_"]),
         environment: &[
             ("QUORATE_MODEL_FAULTS", "2"),
             ("QUORATE_MODEL_EDITS", "2"),
@@ -268,409 +252,290 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
             ("QUORATE_MODEL_STATES", "100000"),
         ],
         at_once: 2,
-        rounds: 1,
-        test_max_s: 300,
-        only_without_budget: false,
-        member: Member::Test,
+        slow_s: 300,
+        ..USUAL
     },
-    // The planner's model with one fault and one user request, completely.
     LongSuite {
         name: "planner-whole",
-        packages: &["planner"],
-        only: &["model::the_plan_never", "model::no_"],
-        seeds: Seeds::None,
-        cases: 0,
+        about: "the planner's model with one fault and one user request, completely",
+        tests: Tests::Named(&["planner"], &["model::the_plan_never", "model::no_"]),
         environment: &[("QUORATE_MODEL_FAULTS", "1")],
         at_once: 2,
-        rounds: 1,
-        test_max_s: 900,
-        only_without_budget: false,
-        member: Member::Test,
+        slow_s: 900,
+        ..USUAL
     },
-    // etcd's suite `common`, on all its kinds of clusters.
     LongSuite {
         name: "common",
-        packages: &["conformance"],
-        only: &["common::"],
-        seeds: Seeds::None,
-        cases: 0,
+        about: "etcd's suite `common`, on all its kinds of clusters",
+        tests: Tests::Named(&["conformance"], &["common::"]),
         environment: &[("QUORATE_ETCD_TESTS", "all")],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 900,
-        only_without_budget: false,
-        member: Member::Test,
+        slow_s: 900,
+        ..USUAL
     },
-    // The next minor release of etcd, and the comparisons with its last patches that mostly wait.
     LongSuite {
-        name: UPSTREAM,
-        packages: &["e2e"],
-        only: &["upstream::long::"],
-        seeds: Seeds::None,
-        cases: 0,
-        environment: &[],
+        name: "upstream",
+        about: "the next minor release of etcd as a peer and on Quorate's files, and the \
+                comparisons with etcd's last patches that mostly wait",
+        tests: Tests::Named(&["e2e"], &["upstream::long::"]),
+        tools: &[tools::NEXT_RELEASE],
         at_once: 3,
-        rounds: 1,
-        test_max_s: 300,
+        slow_s: 300,
         only_without_budget: true,
-        member: Member::Test,
+        ..USUAL
     },
-    // The time that a member needs to repair a database of 1 GB, and alarms that wait for a repair.
     LongSuite {
         name: "self-repair",
-        packages: &["e2e"],
-        only: &["self_repair::long::"],
-        seeds: Seeds::None,
-        cases: 0,
+        about: "the time from a damaged page in a database of 1 GB until three voters are \
+                healthy, and alarms that wait for a repair",
+        tests: Tests::Named(&["e2e"], &["self_repair::long::"]),
         environment: &[("QUORATE_REPAIR_MB", "1000")],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 600,
         only_without_budget: true,
         member: Member::Release,
+        ..USUAL
     },
-    // The full load on a Kubernetes API server, with Quorate and with etcd, and the figures of
-    // both.
     LongSuite {
         name: "kube",
-        packages: &["kubetest"],
-        only: &["an_api_server"],
-        seeds: Seeds::None,
-        cases: 0,
+        about: "the full load on a Kubernetes API server, with Quorate and with etcd, and the \
+                figures of both",
+        tests: Tests::Named(&["kubetest"], &["an_api_server"]),
         environment: &[("QUORATE_KUBE", "whole")],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 500,
-        only_without_budget: false,
+        slow_s: 500,
         member: Member::Release,
+        ..USUAL
     },
-    // All tests of the operator in their long variants, with the API server on three Quorate
-    // members.
     LongSuite {
         name: "operator",
-        packages: &["kubetest"],
-        only: suites::OPERATOR_MODULES,
+        about: "the operator's tests in their long variants, with the API server on three \
+                members of Quorate",
+        tests: Tests::OfSuite("operator", &["kubetest"]),
         seeds: Seeds::Count(4),
-        cases: 0,
         environment: &[("QUORATE_OPERATOR", "whole"), ("QUORATE_KUBE_STORE", "quorate")],
         at_once: 7,
-        rounds: 1,
-        test_max_s: 2_700,
-        only_without_budget: false,
+        slow_s: 2_700,
         member: Member::Release,
+        ..USUAL
     },
-    // Every flag with extreme values, and every form of a configuration file, on etcd and on Quorate.
     LongSuite {
         name: "configuration",
-        packages: &["e2e"],
-        only: &["configuration::"],
-        seeds: Seeds::None,
-        cases: 0,
+        about: "every flag with extreme values and every form of a configuration file, on etcd \
+                and on Quorate",
+        tests: Tests::Named(&["e2e"], &["configuration::"]),
         environment: &[("QUORATE_CONFIGURATION", "all")],
         at_once: 2,
-        rounds: 1,
-        test_max_s: 2_700,
+        slow_s: 2_700,
         only_without_budget: true,
-        member: Member::Test,
+        ..USUAL
     },
-    // Clusters of each version of etcd with 1 GB move to Quorate, back, and to Quorate again.
     LongSuite {
-        name: MIGRATION,
-        packages: &["e2e"],
-        only: &["migration::long::"],
+        name: "migration",
+        about: "clusters of etcd 3.5, 3.6 and 3.7 with 1 GB move to Quorate, back, and to \
+                Quorate again, and the longest write gaps are printed; also the mirror, \
+                generated traffic on mixed clusters, and random sequences of the procedures",
+        tests: Tests::Named(&["e2e"], &["migration::long::"]),
+        tools: tools::MIGRATION,
         seeds: Seeds::Usual { most: 6 },
-        cases: 0,
-        environment: &[],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 2_700,
+        slow_s: 2_700,
         only_without_budget: true,
         member: Member::Release,
+        ..USUAL
     },
-    // The same with the operator, and its faults and bad input.
     LongSuite {
         name: "operator-migration",
-        packages: &["kubetest"],
-        only: &["long_migration::"],
+        about: "the same moves by the operator, also from Bitnami's chart and under an API \
+                server, with kills and with sources that cannot move",
+        tests: Tests::Named(&["kubetest"], &["long_migration::"]),
         seeds: Seeds::Usual { most: 2 },
-        cases: 0,
-        environment: &[],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 2_700,
+        slow_s: 2_700,
         only_without_budget: true,
         member: Member::Release,
+        ..USUAL
     },
-    // An API server on three clusters of the operator.
     LongSuite {
         name: "shards",
-        packages: &["kubetest"],
-        only: &["shards::"],
-        seeds: Seeds::None,
-        cases: 0,
-        environment: &[],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 600,
+        about: "an API server whose Events and Leases are in clusters of their own",
+        tests: Tests::Named(&["kubetest"], &["shards::"]),
         only_without_budget: true,
         member: Member::Release,
+        ..USUAL
     },
-    // One operator with a thousand clusters.
     LongSuite {
         name: "thousand",
-        packages: &["kubetest"],
-        only: &["thousand::"],
-        seeds: Seeds::None,
-        cases: 0,
-        environment: &[],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 1_800,
+        about: "the CPU time of a reconcile with 100 and with 1,000 clusters whose Pods are not \
+                scheduled",
+        tests: Tests::Named(&["kubetest"], &["thousand::"]),
+        slow_s: 1_800,
         only_without_budget: true,
-        member: Member::Test,
+        ..USUAL
     },
-    // Backups to Azure's emulator and to a mock of Google Cloud Storage, also with the operator.
     LongSuite {
-        name: CLOUDS,
-        packages: &["kubetest"],
-        only: &["clouds::"],
-        seeds: Seeds::None,
-        cases: 0,
-        environment: &[],
+        name: "clouds",
+        about: "backups to Azure's emulator and to a mock of Google Cloud Storage, also by the \
+                operator; needs Node and npm",
+        tests: Tests::Named(&["kubetest"], &["clouds::"]),
+        tools: &[packaged::AZURITE],
         at_once: 2,
-        rounds: 1,
-        test_max_s: 600,
         only_without_budget: true,
-        member: Member::Test,
+        ..USUAL
     },
-    // Patroni, OpenStack's libraries, jetcd and other real clients, proxies and h2spec.
     LongSuite {
-        name: APPLICATIONS,
-        packages: &["e2e"],
-        only: &["applications::"],
-        seeds: Seeds::None,
-        cases: 0,
-        environment: &[],
+        name: "applications",
+        about: "Patroni, RabbitMQ, CoreDNS, client libraries in six languages, proxies, a \
+                browser and h2spec on three members",
+        tests: Tests::Named(&["e2e"], &["applications::"]),
+        tools: packaged::APPLICATIONS,
         at_once: 2,
-        rounds: 1,
-        test_max_s: 600,
         only_without_budget: true,
         member: Member::Release,
+        ..USUAL
     },
-    // etcd's suite `integration`, with processes in place of its embedded servers.
     LongSuite {
         name: "etcd-integration",
-        packages: &["conformance"],
-        only: &["integration::long::"],
-        seeds: Seeds::None,
-        cases: 0,
+        about: "etcd's suite `integration`, with processes in place of its embedded servers",
+        tests: Tests::Named(&["conformance"], &["integration::long::"]),
+        tools: &["etcd-integration"],
         environment: &[("QUORATE_ETCD_TESTS", "all")],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 3_600,
+        slow_s: 3_600,
         only_without_budget: true,
         member: Member::Release,
+        ..USUAL
     },
-    // The tests of Cilium's store.
     LongSuite {
         name: "cilium",
-        packages: &["conformance"],
-        only: &["users::cilium"],
-        seeds: Seeds::None,
-        cases: 0,
+        about: "the tests of Cilium's packages `kvstore`, `store` and `allocator`",
+        tests: Tests::Named(&["conformance"], &["users::cilium"]),
+        tools: &["cilium"],
         environment: &[("QUORATE_ETCD_TESTS", "all")],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 900,
+        slow_s: 900,
         only_without_budget: true,
         member: Member::Release,
+        ..USUAL
     },
-    // The tests of Vitess' topology service.
     LongSuite {
         name: "vitess",
-        packages: &["conformance"],
-        only: &["users::vitess"],
-        seeds: Seeds::None,
-        cases: 0,
+        about: "the tests of Vitess' package `etcd2topo`",
+        tests: Tests::Named(&["conformance"], &["users::vitess"]),
+        tools: &["vitess"],
         environment: &[("QUORATE_ETCD_TESTS", "all")],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 600,
         only_without_budget: true,
         member: Member::Release,
+        ..USUAL
     },
-    // The tests of client libraries in Python and Node.
     LongSuite {
-        name: CLIENTS,
-        packages: &["conformance"],
-        only: &["users::clients"],
-        seeds: Seeds::None,
-        cases: 0,
+        name: "clients",
+        about: "the tests of the Python clients aetcd, etcd3 and etcd3gw, and of Node's \
+                @hkube/etcd; needs Python, Node and pgrep",
+        tests: Tests::Named(&["conformance"], &["users::clients"]),
+        tools: packaged::CLIENTS,
         environment: &[("QUORATE_ETCD_TESTS", "all")],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 900,
+        slow_s: 900,
         only_without_budget: true,
         member: Member::Release,
+        ..USUAL
     },
-    // The operator and the members of each release are upgraded under load.
     LongSuite {
-        name: UPGRADE,
-        packages: &["kubetest"],
-        only: &["released::upgrade"],
-        seeds: Seeds::None,
-        cases: 0,
+        name: "upgrade",
+        about: "the operator and the members of the latest release are upgraded under load",
+        tests: Tests::Named(&["kubetest"], &["released::upgrade"]),
+        tools: &[releases::LATEST],
         environment: &[("QUORATE_UPGRADE", "released")],
         at_once: 2,
-        rounds: 1,
-        test_max_s: 600,
         only_without_budget: true,
         member: Member::Release,
+        ..USUAL
     },
-    // Half an hour without a quorum, in which the operator must change nothing.
     LongSuite {
         name: "operator-quiet",
-        packages: &["kubetest"],
-        only: &["failures::without_a_quorum"],
-        seeds: Seeds::None,
-        cases: 0,
+        about: "half an hour without a quorum, in which the operator must change nothing",
+        tests: Tests::Named(&["kubetest"], &["failures::without_a_quorum"]),
         environment: &[("QUORATE_OPERATOR", "whole"), ("QUORATE_OPERATOR_QUIET_S", "1800")],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 6_000,
+        slow_s: 6_000,
         only_without_budget: true,
-        member: Member::Test,
+        ..USUAL
     },
-    // One scenario for each change that the operator makes; the operator is killed right after this
-    // change.
     LongSuite {
         name: "operator-kills",
-        packages: &["kubetest"],
-        only: &["crash::one_kill"],
-        seeds: Seeds::None,
-        cases: 0,
+        about: "one scenario for each change that the operator makes, with a kill right after \
+                it; two hours",
+        tests: Tests::Named(&["kubetest"], &["crash::one_kill"]),
         environment: &[("QUORATE_OPERATOR", "whole"), ("QUORATE_OPERATOR_KILLS", "from 1")],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 25_000,
+        slow_s: 25_000,
         only_without_budget: true,
         member: Member::Release,
+        ..USUAL
     },
-    // The tests of the API server's store and of its watch cache.
     LongSuite {
         name: "kube-storage",
-        packages: &["conformance"],
-        only: &["kubernetes::storage"],
-        seeds: Seeds::None,
-        cases: 0,
+        about: "the tests of the API server's store and of its watch cache",
+        tests: Tests::Named(&["conformance"], &["kubernetes::storage"]),
+        tools: &["kube-storage"],
         environment: &[("QUORATE_ETCD_TESTS", "all")],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 1_200,
+        slow_s: 1_200,
         only_without_budget: true,
         member: Member::Release,
+        ..USUAL
     },
-    // Kubernetes' integration tests that are closest to the store.
     LongSuite {
         name: "kube-integration",
-        packages: &["conformance"],
-        only: &["kubernetes::integration"],
-        seeds: Seeds::None,
-        cases: 0,
+        about: "Kubernetes' integration tests that are closest to the store",
+        tests: Tests::Named(&["conformance"], &["kubernetes::integration"]),
+        tools: &["kube-integration"],
         environment: &[("QUORATE_ETCD_TESTS", "all")],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 3_600,
+        slow_s: 3_600,
         only_without_budget: true,
         member: Member::Release,
+        ..USUAL
     },
-    // `TestCorrectness` of Kubernetes 1.38. Its requests are random, so each round has others.
     LongSuite {
         name: "kube-correctness",
-        packages: &["conformance"],
-        only: &["kubernetes::correctness"],
-        seeds: Seeds::None,
-        cases: 0,
+        about: "`TestCorrectness` of Kubernetes 1.38, in which a model judges random requests \
+                and watches",
+        tests: Tests::Named(&["conformance"], &["kubernetes::correctness"]),
+        tools: &["kube-correctness"],
         environment: &[("QUORATE_ETCD_TESTS", "all")],
-        at_once: 1,
         rounds: 5,
-        test_max_s: 600,
         only_without_budget: true,
         member: Member::Release,
+        ..USUAL
     },
-    // etcd's suite `e2e`, whole. As in etcd's own CI, the members have failpoints.
     LongSuite {
         name: "etcd-e2e",
-        packages: &["conformance"],
-        only: &["e2e::"],
-        seeds: Seeds::None,
-        cases: 0,
+        about: "etcd's suite `e2e`, whole; as in etcd's own CI, the members have failpoints",
+        tests: Tests::Named(&["conformance"], &["e2e::"]),
         environment: &[("QUORATE_ETCD_TESTS", "all")],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 2_400,
+        slow_s: 2_400,
         only_without_budget: true,
         member: Member::Failpoints,
+        ..USUAL
     },
-    // etcd's suite `robustness`: load, a random failpoint, and a check of the whole history. Each
-    // round has eight clusters.
     LongSuite {
         name: "etcd-robustness",
-        packages: &["conformance"],
-        only: &["exploratory"],
-        seeds: Seeds::None,
-        cases: 0,
-        environment: &[],
-        at_once: 1,
+        about: "etcd's suite `robustness` on eight clusters: load, a random failpoint, and a \
+                check of the whole history",
+        tests: Tests::Named(&["conformance"], &["exploratory"]),
         rounds: 25,
-        test_max_s: 3_600,
+        slow_s: 3_600,
         only_without_budget: true,
         member: Member::Failpoints,
+        ..USUAL
     },
-    // The situations of this suite in which etcd once had bugs, and a run of every failpoint.
     LongSuite {
         name: "etcd-regressions",
-        packages: &["conformance"],
-        only: &["failpoints::", "regressions", "suite::a_case"],
-        seeds: Seeds::None,
-        cases: 0,
-        environment: &[],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 3_600,
+        about: "the situations in which etcd once had bugs, and a run of every failpoint",
+        tests: Tests::Named(&["conformance"], &["failpoints::", "regressions", "suite::a_case"]),
+        slow_s: 3_600,
         only_without_budget: true,
         member: Member::Failpoints,
+        ..USUAL
     },
-    // Two hours of an API server under churn, with a fault or a restore test every three minutes.
     LongSuite {
         name: "soak",
-        packages: &["kubetest"],
-        only: &["soak::hours_"],
-        seeds: Seeds::None,
-        cases: 0,
-        environment: &[],
-        at_once: 1,
-        rounds: 1,
-        test_max_s: 9_000,
+        about: "two hours of an API server under churn, with a fault or a restore test every \
+                three minutes; nothing may be lost, and memory, descriptors and files may not \
+                grow",
+        tests: Tests::Named(&["kubetest"], &["soak::hours_"]),
+        slow_s: 9_000,
         only_without_budget: true,
         member: Member::Release,
+        ..USUAL
     },
 ];
-
-/// The suite that needs [`crate::tools::NEXT_RELEASE`].
-pub(super) const UPSTREAM: &str = "upstream";
-
-/// The suite that needs the programs of the releases.
-pub(super) const UPGRADE: &str = "upgrade";
-
-/// The suite that needs [`crate::packaged::APPLICATIONS`].
-pub(super) const APPLICATIONS: &str = "applications";
-
-/// The suite that needs [`crate::packaged::AZURITE`].
-pub(super) const CLOUDS: &str = "clouds";
-
-/// The suite that needs [`crate::packaged::CLIENTS`].
-pub(super) const CLIENTS: &str = "clients";
-
-/// The suite that needs [`crate::tools::MIGRATION`].
-pub(super) const MIGRATION: &str = "migration";

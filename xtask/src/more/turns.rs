@@ -1,25 +1,18 @@
 //! The order of the long suites: those that have waited longest come first.
 //!
-//! A suite waits since the commit of its last pass in the committed table, or since its last turn
-//! on this machine, whichever is later. Runs with a budget do not change the table, so without the
-//! second time they would all begin with the same suite.
+//! A suite waits since its last turn on this machine. On a fresh machine, such as that of a CI, the
+//! commit selects the first suite.
 
 use std::fs;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
 use super::table::{LONG_SUITES, LongSuite};
-use crate::passes::Passes;
-use crate::{Result, git, paths};
+use crate::paths;
 
 /// All long suites, in the order in which they run.
-pub(super) fn order(seed: u64) -> Result<Vec<&'static LongSuite>> {
-    let passes = Passes::read()?;
-    Ok(order_by(seed, |suite| {
-        let passed = passes.of(suite).and_then(|pass| git::time_of(&pass.commit));
-        let turn = mark(suite).and_then(|file| fs::metadata(file).ok()?.modified().ok());
-        passed.max(turn)
-    }))
+pub(super) fn order(seed: u64) -> Vec<&'static LongSuite> {
+    order_by(seed, |suite| fs::metadata(mark(suite)?).ok()?.modified().ok())
 }
 
 /// Records that a suite has had its turn. Without a writable cache only the order suffers.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::future::Future;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, OnceLock, mpsc};
@@ -193,6 +194,8 @@ fn clean_up_at_exit(dir: &Path, store: &[u32]) {
         .arg("sweep")
         .arg(dir)
         .args(store.iter().map(u32::to_string))
+        // xtask kills the process group of the tests.
+        .process_group(0)
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
