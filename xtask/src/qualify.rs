@@ -27,7 +27,8 @@ const STEPS: &[Step] = &[
     step("large", 17, "make test-all ARGS=--large"),
     step("model-checkers", 2, "make more SUITES='schedules planner-whole' ROUNDS=1"),
     step("differential", 5, "make more SUITES=model ROUNDS=1"),
-    step("fuzzers", 3, "make more SUITES='fuzz fuzz-coverage' QUORATE_FUZZ_S=30"),
+    step("fuzz", 1, "make more SUITES=fuzz QUORATE_FUZZ_S=30"),
+    step("fuzz-coverage", 2, "cargo xtask fuzz 10"),
     // The large tier has the quick functions of etcd's other suites.
     step("etcd-suites", 2, "make more SUITES='etcd-robustness etcd-regressions' ROUNDS=1"),
     // From here to the benchmarks, the steps share one release build of the member.

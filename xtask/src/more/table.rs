@@ -117,18 +117,7 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         name: "fuzz",
         about: "three minutes for each target of the seeded fuzzer",
         tests: Tests::Named(
-            &[
-                "backend",
-                "dns",
-                "e2e",
-                "http2",
-                "quorate-backup",
-                "rafthttp",
-                "rpc",
-                "snap",
-                "wal",
-                "x509",
-            ],
+            &["backend", "dns", "e2e", "quorate-backup", "rafthttp", "rpc", "snap", "wal"],
             &["fuzz::"],
         ),
         seeds: Seeds::Usual { most: 20_000 },
@@ -139,8 +128,8 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
     },
     LongSuite {
         name: "fuzz-coverage",
-        about: "the fuzzers of HTTP/2 and of certificates that coverage guides",
-        tests: Tests::Xtask(&["fuzz"]),
+        about: "a minute of libFuzzer for each target of HTTP/2 and x509; needs a C++ compiler",
+        tests: Tests::Xtask(&["fuzz", "60"]),
         only_without_budget: true,
         ..USUAL
     },
