@@ -124,7 +124,9 @@ pub(super) fn probe(
     };
     let status = &response.status;
     let errors = Finding::parse_all(&status.errors);
-    let clean = |finding: &Finding| finding.clone().with_texts(|text| printable(text));
+    let clean = |finding: &Finding| {
+        finding.clone().with_texts(|text| readable::printable_within(text, FINDING_CHARS_MAX))
+    };
     Probe::Answered(Answer {
         id: MemberId(member_id(response)),
         cluster_id: ClusterId(cluster_id(response)),
@@ -144,10 +146,4 @@ pub(super) fn probe(
         db_size: u64::try_from(status.db_size).unwrap_or_default(),
         db_in_use: u64::try_from(status.db_size_in_use).unwrap_or_default(),
     })
-}
-
-/// A finding for the status, which kubectl prints to a terminal.
-fn printable(finding: impl AsRef<str>) -> String {
-    let characters = finding.as_ref().chars().take(FINDING_CHARS_MAX);
-    characters.map(|character| if character.is_control() { ' ' } else { character }).collect()
 }

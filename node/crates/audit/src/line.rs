@@ -301,7 +301,7 @@ fn push_escaped(text: &mut String, bytes: &[u8], bytes_max: usize) -> bool {
         Ok(plain) if kept.iter().all(is_plain) => text.push_str(plain),
         _ => {
             // No control character is left after this, so JSON needs only two more escapes.
-            for char in usage::text::escape(kept).chars() {
+            for char in readable::escape(kept).chars() {
                 if matches!(char, '"' | '\\') {
                     text.push('\\');
                 }
@@ -379,7 +379,7 @@ mod tests {
             lines.iter().flat_map(|line| line["ops"].as_array().unwrap()).collect();
         assert_eq!(operations.len(), keys.len());
         for (operation, key) in operations.into_iter().zip(&keys) {
-            let read = usage::text::unescape(operation["key"].as_str().unwrap());
+            let read = readable::unescape(operation["key"].as_str().unwrap());
             assert_eq!(read, key[..key.len().min(KEY_BYTES_MAX)]);
             assert_eq!(operation["cut"] == true, key.len() > KEY_BYTES_MAX);
         }

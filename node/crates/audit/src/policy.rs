@@ -94,7 +94,7 @@ fn prefix(item: &str) -> Result<Vec<u8>, String> {
             escaped(&special.to_string())
         ));
     }
-    Ok(usage::text::unescape(item))
+    Ok(readable::unescape(item))
 }
 
 /// Whether a key with the prefix can be in the range. The first such key is the prefix itself, so a

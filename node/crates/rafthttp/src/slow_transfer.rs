@@ -21,7 +21,7 @@ pub async fn logging_slow_transfer<T>(bytes: u64, transfer: impl Future<Output =
         tracing::warn!(
             taking = ?began.elapsed(),
             bytes,
-            size = metrics::size_text(bytes),
+            size = readable::size(bytes),
             "snapshotting taking too long to transfer"
         );
     }

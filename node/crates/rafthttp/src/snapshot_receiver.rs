@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use metrics::size_text;
 use raftpb::{MemberId, Message, MessageType};
 use tokio::runtime;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -138,7 +137,7 @@ async fn receive_from(
     tracing::info!(
         local_member_id = %local, remote_snapshot_sender_id = %from, incoming_snapshot_index = index,
         incoming_snapshot_message_size_bytes = message_bytes,
-        incoming_snapshot_message_size = size_text(message_bytes),
+        incoming_snapshot_message_size = readable::size(message_bytes),
         "receiving database snapshot"
     );
 
@@ -161,7 +160,7 @@ async fn receive_from(
     })?;
     tracing::info!(
         local_member_id = %local, remote_snapshot_sender_id = %from, incoming_snapshot_index = index,
-        incoming_snapshot_size_bytes = bytes, incoming_snapshot_size = size_text(bytes),
+        incoming_snapshot_size_bytes = bytes, incoming_snapshot_size = readable::size(bytes),
         download_took = ?started.elapsed(),
         "received and saved database snapshot"
     );

@@ -14,7 +14,6 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use http_body::{Body, Frame};
 use marks::mark;
-use metrics::size_text;
 use parking_lot::Mutex;
 use raftpb::{MemberId, Message};
 use tokio::sync::watch;
@@ -55,7 +54,7 @@ pub(crate) async fn send(
     let url = peer.pick_url();
     tracing::info!(
         remote_peer_id = %peer.id, snapshot_index = index, bytes = total_bytes,
-        size = size_text(total_bytes),
+        size = readable::size(total_bytes),
         "sending database snapshot"
     );
     peer.stats.snapshot_sent.begin();
@@ -84,14 +83,14 @@ pub(crate) async fn send(
             report.delivered();
             tracing::info!(
                 remote_peer_id = %peer.id, snapshot_index = index, bytes = total_bytes,
-                size = size_text(total_bytes), took = ?started.elapsed(),
+                size = readable::size(total_bytes), took = ?started.elapsed(),
                 "sent database snapshot"
             );
         }
         Err(error) => {
             tracing::warn!(
                 remote_peer_id = %peer.id, snapshot_index = index, bytes = total_bytes,
-                size = size_text(total_bytes), %error,
+                size = readable::size(total_bytes), %error,
                 "failed to send database snapshot"
             );
             mark!("sending a snapshot fails");

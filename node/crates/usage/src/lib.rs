@@ -6,7 +6,7 @@
 //!   each watch stream ──────────────────┘
 //! ```
 //!
-//! All tables have a fixed size. A report contains keys as [`text`], and never values.
+//! All tables have a fixed size. A report contains keys as escaped text, and never values.
 //!
 //! Not in this crate: clocks, threads, the database, and the permission to read a report.
 #![forbid(unsafe_code)]
@@ -15,7 +15,6 @@ mod prefix;
 mod report;
 mod scan;
 mod tally;
-pub mod text;
 mod traffic;
 pub mod wire;
 

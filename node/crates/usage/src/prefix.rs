@@ -47,7 +47,7 @@ pub fn is_kubernetes(prefix: &str) -> bool {
 pub(crate) fn name(prefix: &[u8]) -> String {
     match prefix {
         [] => "(no prefix)".to_owned(),
-        _ => crate::text::escape(prefix),
+        _ => readable::escape(prefix),
     }
 }
 

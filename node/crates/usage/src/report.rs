@@ -152,7 +152,7 @@ impl Space {
         let phrase = |row: &Prefix| {
             let name: String = row.prefix.chars().take(PHRASE_CHARS_MAX).collect();
             let percent = 100.0 * row.bytes() as f64 / all;
-            format!("{} ({percent:.0} %)", crate::text::printable(&name))
+            format!("{} ({percent:.0} %)", readable::printable(&name))
         };
         let phrases: Vec<_> = self.prefixes.iter().take(3).map(phrase).collect();
         (all > 0.0).then(|| format!("the largest prefixes are {}", phrases.join(", ")))

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::report::{Key, Prefix, Space};
 use crate::tally::{Sum, Tally, cut};
-use crate::{KEYS_LISTED, OTHER, prefix, text};
+use crate::{KEYS_LISTED, OTHER, prefix};
 
 /// Kubernetes with many operators has several hundred resource types.
 const PREFIXES_MAX: usize = 1000;
@@ -75,7 +75,7 @@ impl Scan {
         prefixes.sort_by_key(|row| Reverse(row.bytes()));
         let mut revised: Vec<_> = self.revisions.rows().collect();
         revised.sort_unstable_by_key(|(key, sum)| (Reverse(sum.count), *key));
-        let key = |key: &[u8], amount| Key { key: text::escape(key), amount };
+        let key = |key: &[u8], amount| Key { key: readable::escape(key), amount };
         let largest = self.largest.iter();
         let revised = revised.iter().take(KEYS_LISTED);
         Space {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::report::{Load, Rate};
 use crate::tally::{Sum, Tally, cut};
-use crate::{OTHER, prefix, text};
+use crate::{OTHER, prefix};
 
 /// Older calls are dropped.
 pub const WINDOW_SECONDS_MAX: u32 = 300;
@@ -157,7 +157,7 @@ impl Traffic {
         };
         let mut rows = Load {
             seconds,
-            keys: keys.into_iter().map(|(key, sum)| rate(text::escape(key), sum)).collect(),
+            keys: keys.into_iter().map(|(key, sum)| rate(readable::escape(key), sum)).collect(),
             ..Load::default()
         };
         let flows = flows.into_iter();
@@ -232,10 +232,10 @@ fn decode_flow(name: &[u8]) -> Option<[String; 3]> {
             let (address, rest) = rest.split_first_chunk::<16>()?;
             (IpAddr::from(*address).to_canonical().to_string(), rest)
         }
-        _ => (text::escape(user), rest),
+        _ => (readable::escape(user), rest),
     };
     let prefix = rest.get(1..).map_or("(no key)".to_owned(), prefix::name);
-    Some([client, text::escape(method), prefix])
+    Some([client, readable::escape(method), prefix])
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! A line of the audit log, with the fields that a search tests.
 
 use audit::KEY_BYTES_MAX;
+use readable::unescape;
 use serde::Deserialize;
-use usage::text::unescape;
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Entry {

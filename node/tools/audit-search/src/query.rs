@@ -1,7 +1,7 @@
 //! The flags of a search, and which lines they select.
 
 use clap::Args;
-use usage::text::unescape;
+use readable::unescape;
 
 use crate::entry::{Entry, Operation};
 

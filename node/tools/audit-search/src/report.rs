@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt::Write as _;
 
+use readable::printable;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use usage::text::printable;
 
 use crate::entry::{Entry, Operation};
 use crate::query::Query;

@@ -136,7 +136,7 @@ fn list_check_and_restore_overlook_nothing() {
                 "list --directory=orders",
                 format!(
                     "revision 3  {}  not encrypted  verified",
-                    metrics::size_text(second.size_bytes)
+                    readable::size(second.size_bytes)
                 ),
             ),
             (&check, r#"{"lost":[]}"#.to_owned()),

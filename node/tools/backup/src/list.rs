@@ -56,7 +56,7 @@ fn row(store: &Store, backup: &Backup) -> String {
         backup.name,
         manifest.time,
         manifest.revision,
-        metrics::size_text(manifest.size_bytes),
+        readable::size(manifest.size_bytes),
         if backup.is_lost { "LOST" } else { "verified" }
     )
 }

@@ -181,9 +181,9 @@ impl Failure {
         let text = error.to_string();
         let short = text.strip_prefix(&format!("cannot connect to {endpoint}: "));
         Failure {
-            endpoint: usage::text::printable(endpoint),
+            endpoint: readable::printable(endpoint),
             cause: Cause::of(error),
-            seen: usage::text::printable(short.unwrap_or(&text)),
+            seen: readable::printable(short.unwrap_or(&text)),
             is_dial: short.is_some(),
         }
     }

@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use usage::text::escape;
+use readable::escape;
 use usage::wire::{Field, fields};
 
 /// Deeper messages are shown as bytes. The limit bounds the stack and the indentation.

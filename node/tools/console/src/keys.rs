@@ -9,9 +9,9 @@ use anyhow::{Context as _, Result, bail};
 use api::etcdserverpb as pb;
 use api::mvccpb::event::EventType;
 use connect::Session;
+use readable::escape;
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use usage::text::escape;
 
 use crate::value;
 

@@ -103,12 +103,12 @@ async fn answer(console: &Console, request: &Request<()>) -> Response<Full<Bytes
     }
 }
 
-/// A parameter of the query, which is a key as [`usage::text::escape`] writes it.
+/// A parameter of the query, which is a key as [`readable::escape`] writes it.
 fn parameter(uri: &Uri, name: &str) -> Vec<u8> {
     let mut pairs = uri.query().unwrap_or_default().split('&');
     let value = pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
-    let decoded = usage::text::unescape(&value.unwrap_or_default().replace('%', "\\x"));
-    usage::text::unescape(&String::from_utf8_lossy(&decoded))
+    let decoded = readable::unescape(&value.unwrap_or_default().replace('%', "\\x"));
+    readable::unescape(&String::from_utf8_lossy(&decoded))
 }
 
 fn error(status: StatusCode, text: &str) -> Response<Full<Bytes>> {

@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 
 use api::mvccpb::KeyValue;
+use readable::{escape, escape_except};
 use serde_json::{Value, json};
-use usage::text::{escape, escape_except};
 use usage::wire::field;
 
 use crate::fields;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::finding::{ClusterFinding, Severity};
 use crate::findings;
-use crate::format::{bytes, columns};
+use crate::format::columns;
 use crate::glimpse::Glimpse;
 use crate::poll::Unanswered;
 use crate::report::{Cluster, Report};
@@ -90,7 +90,7 @@ pub(crate) fn write_table(restricted: &[Unanswered], text: &mut String) {
                 (false, false) => "none".to_owned(),
             }),
             cell(|glimpse| glimpse.applied.to_string()),
-            cell(|glimpse| bytes(glimpse.database_bytes.try_into().unwrap_or(0))),
+            cell(|glimpse| readable::size(glimpse.database_bytes.try_into().unwrap_or(0))),
         ]);
     }
     columns(&rows, text);

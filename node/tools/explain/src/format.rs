@@ -14,12 +14,3 @@ pub fn columns<const N: usize>(rows: &[[String; N]], text: &mut String) {
         let _ = writeln!(text, "{}", line.trim_end());
     }
 }
-
-/// Formats a number of bytes with a decimal unit.
-pub fn bytes(bytes: u64) -> String {
-    match bytes {
-        0..1_000_000 => format!("{:.0} kB", bytes as f64 / 1e3),
-        1_000_000..1_000_000_000 => format!("{:.1} MB", bytes as f64 / 1e6),
-        _ => format!("{:.1} GB", bytes as f64 / 1e9),
-    }
-}

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use health::Finding;
-use usage::text::printable;
+use readable::printable;
 
 /// etcd's gauge that is 1 while the streams to a peer are connected, and the label with the peer.
 pub(crate) const ACTIVE_PEERS: [&str; 2] = ["etcd_network_active_peers", "Remote"];

@@ -48,7 +48,7 @@ use connect::{Defaults, Session, Target, Variables};
 use platform::{Disk, RealDisk};
 
 pub use finding::{ClusterFinding, Diagnosis, Severity};
-pub use format::{bytes, columns};
+pub use format::columns;
 pub use health::Cause;
 pub use observed::{Alarm, Answer, HealthReport, Listed, Program};
 pub use poll::{Unanswered, poll};

@@ -22,7 +22,7 @@ pub(crate) struct PolledEndpoint {
 impl Observed {
     /// Escapes the control characters in what members have named, for a terminal. JSON has its own way.
     pub(crate) fn make_printable(&mut self) {
-        let escape = |text: &mut String| *text = usage::text::printable(text);
+        let escape = |text: &mut String| *text = readable::printable(text);
         let mut lists = Vec::new();
         for answer in self.endpoints.iter_mut().flat_map(|polled| &mut polled.answer) {
             escape(&mut answer.version);

@@ -183,7 +183,7 @@ pub async fn poll(
         answer.connected = Some(connected(&metrics));
         answer.received_bytes = by_peer(&metrics, RECEIVED_BYTES);
         if let Some((version, _)) = series(&metrics, "quorate_build_info", "version").next() {
-            answer.program_version = usage::text::printable(version);
+            answer.program_version = readable::printable(version);
         }
         answer.holds_version = gauge(&metrics, "quorate_cluster_version_held") > 0;
         answer.history_full_seconds = gauge(&metrics, "quorate_history_full_seconds");

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use health::Cause;
 use quorum::{Answer, Health, Step, Verdict};
 
-use crate::format::{bytes, columns};
+use crate::format::columns;
 use crate::observed::{Disk, Found, Listed, Program};
 use crate::report::{Cluster, Member, Report};
 
@@ -118,7 +118,7 @@ fn row(member: &Member, report: &Report) -> [String; 11] {
         of(answer.map(|answer| answer.term.to_string())),
         of(answer.map(|answer| answer.applied.to_string())),
         of(member.behind.map(|behind| behind.to_string())),
-        of(answer.map(|answer| bytes(u64::try_from(answer.database_bytes).unwrap_or(0)))),
+        of(answer.map(|answer| readable::size(u64::try_from(answer.database_bytes).unwrap_or(0)))),
     ]
 }
 
@@ -252,7 +252,7 @@ fn of_disk(disk: &Disk, text: &mut String) {
         "  data    revision {} at index {}, {}{version}",
         stopped.revision,
         stopped.applied,
-        bytes(stopped.database_bytes)
+        readable::size(stopped.database_bytes)
     );
     let voters = stopped.members.iter().filter(|m| !m.is_learner).count();
     let _ = writeln!(text, "  quorum  {voters} voters, {} needed", quorum::need(voters));

@@ -5,7 +5,7 @@
 
 use health::{Cause, Finding, Level};
 use quorum::Fault;
-use usage::text::printable;
+use readable::printable;
 
 use crate::finding::{ClusterFinding, Diagnosis, Severity};
 use crate::glimpse::Glimpse;

@@ -169,12 +169,12 @@ impl fmt::Display for Summary {
         } else {
             write!(
                 f,
-                "leader {}  term {}  revision {}  lag {}  db {:.1} MB",
+                "leader {}  term {}  revision {}  lag {}  db {}",
                 self.leader().unwrap_or("none"),
                 self.term,
                 self.revision,
                 self.lag,
-                self.db_bytes as f64 / 1e6,
+                readable::size(self.db_bytes.try_into().unwrap_or(0)),
             )?;
         }
         match self.speed {
@@ -224,7 +224,7 @@ mod tests {
         let summary = Summary::of(&responses, Some((&before, Duration::from_secs(2))));
         assert_eq!(
             summary.to_string(),
-            "leader m2  term 3  revision 7  lag 20  db 20.0 MB  100 requests/s  not answering: m3"
+            "leader m2  term 3  revision 7  lag 20  db 20 MB  100 requests/s  not answering: m3"
         );
     }
 

@@ -32,28 +32,12 @@ pub(crate) fn json(value: &Value) -> String {
 
 /// The content of a cell of a table.
 pub(crate) fn cell(content: &str) -> String {
-    printable(content, CELL_CHARACTERS_MAX)
+    readable::printable_within(content, CELL_CHARACTERS_MAX)
 }
 
 /// Appends a line to `text`.
 pub(crate) fn line(start: &str, content: &str, text: &mut String) {
-    let _ = writeln!(text, "{start}{}", printable(content, LINE_CHARACTERS_MAX));
-}
-
-/// Escapes what a terminal would not show as a character, such as line breaks and escape sequences.
-fn printable(text: &str, characters_max: usize) -> String {
-    let mut characters = text.chars();
-    let mut shown = String::new();
-    for character in characters.by_ref().take(characters_max) {
-        match character {
-            '"' | '\'' | '\\' => shown.push(character),
-            _ => shown.extend(character.escape_debug()),
-        }
-    }
-    if characters.next().is_some() {
-        shown.push('…');
-    }
-    shown
+    let _ = writeln!(text, "{start}{}", readable::printable_within(content, LINE_CHARACTERS_MAX));
 }
 
 #[cfg(test)]
@@ -63,8 +47,6 @@ mod tests {
     #[test]
     fn text_from_the_cluster_cannot_control_the_terminal() {
         let text = "\"\u{e9}\"\n\u{1b}[2J\u{9b}\u{202e}";
-        assert_eq!(printable(text, 20), "\"\u{e9}\"\\n\\u{1b}[2J\\u{9b}\\u{202e}");
-        assert_eq!(printable("abc", 3), "abc");
-        assert_eq!(printable("abcd", 3), "abc…");
+        assert_eq!(cell(text), r#""é"\x0a\x1b[2J\xc2\x9b\xe2\x80\xae"#);
     }
 }

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use connect::{Cause, Failure, summarize};
 use membership::MemberId;
+use readable::printable;
 use server::config::{Config, Storage};
 use tokio::runtime::{Builder, Runtime};
-use usage::text::printable;
 
 use crate::cluster::{self, Cluster};
 use crate::directory::{self, Claim};

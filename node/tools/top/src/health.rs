@@ -130,7 +130,7 @@ impl HealthHistory {
 fn name(member: &Value) -> String {
     match text(&member["name"]) {
         "" => text(&member["id"]).to_owned(),
-        name => usage::text::printable(name),
+        name => readable::printable(name),
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
+use readable::printable;
 use serde_json::Value;
-use usage::text::printable;
 
 use crate::events::{list, text};
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use usage::text::printable;
+use readable::printable;
 use usage::{Key, Rate, Space};
 
 use crate::members::Observed;
@@ -51,7 +51,8 @@ pub(crate) fn render(observed: &Observed, rows: usize, is_live: bool) -> String 
 }
 
 fn of_space(space: &Space, rows: usize, text: &mut String) {
-    let history = |amount| if space.has_history { bytes(amount) } else { "unknown".to_owned() };
+    let history =
+        |amount| if space.has_history { readable::size(amount) } else { "unknown".to_owned() };
     let sum =
         |of: fn(&usage::Prefix) -> u64| space.prefixes.iter().map(of).fold(0, u64::saturating_add);
     let _ = writeln!(
@@ -60,11 +61,11 @@ fn of_space(space: &Space, rows: usize, text: &mut String) {
         space.revision,
         space.age_seconds,
         sum(|row| row.keys),
-        bytes(sum(|row| row.live_bytes)),
+        readable::size(sum(|row| row.live_bytes)),
         history(sum(|row| row.history_bytes)),
     );
     let prefixes = space.prefixes.iter().take(rows).map(|row| {
-        let live = bytes(row.live_bytes);
+        let live = readable::size(row.live_bytes);
         let old = history(row.history_bytes);
         [row.keys.to_string(), live, old, row.prefix.clone()]
     });
@@ -72,7 +73,7 @@ fn of_space(space: &Space, rows: usize, text: &mut String) {
 }
 
 fn of_keys(space: &Space, rows: usize, text: &mut String) {
-    let largest = |key: &Key| [bytes(key.amount), key.key.clone()];
+    let largest = |key: &Key| [readable::size(key.amount), key.key.clone()];
     let largest = space.largest_keys.iter().take(rows).map(largest);
     table(["SIZE", "KEY"], largest, text);
     let revised = |key: &Key| [key.amount.to_string(), key.key.clone()];
@@ -84,7 +85,7 @@ fn of_rate(rate: &Rate) -> [String; 5] {
     let mean_ms = 1e3 * rate.seconds_per_second / rate.requests_per_second;
     [
         format!("{:.1}", rate.requests_per_second),
-        bytes(rate.bytes_per_second as u64),
+        readable::size(rate.bytes_per_second as u64),
         format!("{mean_ms:.2} ms"),
         format!("{:.1} ms", 1e3 * rate.seconds_per_second),
         rate.name.clone(),
@@ -108,11 +109,4 @@ fn table<const N: usize>(
         let _ = writeln!(text, "  {}", printable(&row[N - 1]));
     }
     text.push('\n');
-}
-
-fn bytes(bytes: u64) -> String {
-    match bytes {
-        0..1000 => format!("{bytes} B"),
-        _ => explain::bytes(bytes),
-    }
 }

@@ -24,7 +24,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use membership::{MemberId, Uncommitted, force_new_cluster};
 use platform::{Disk, OpenMode, RealDisk};
-use usage::text::{escape, printable};
+use readable::{escape, printable};
 use wal::Wal;
 
 use crate::copy::Copy;
@@ -243,7 +243,7 @@ fn write(
         text,
         "copied     {} ({}) to {}",
         shown(&paths.data_dir),
-        size(copy.bytes),
+        readable::size(copy.bytes),
         shown(&to)
     );
     if now.is_database_stale {
@@ -296,7 +296,7 @@ fn describe(survivor: &Survey) -> String {
         "  data     revision {} at index {}, {}",
         survivor.revision,
         survivor.applied.index,
-        size(survivor.database_bytes)
+        readable::size(survivor.database_bytes)
     );
     for other in &survivor.members {
         let _ = writeln!(
@@ -486,16 +486,6 @@ fn shell_word(path: &Path) -> String {
 
 fn count(number: u64, one: &str, many: &str) -> String {
     format!("{number} {}", if number == 1 { one } else { many })
-}
-
-/// Formats a number of bytes with a decimal unit.
-fn size(bytes: u64) -> String {
-    match bytes {
-        0..1_000 => format!("{bytes} B"),
-        1_000..1_000_000 => format!("{:.1} kB", bytes as f64 / 1e3),
-        1_000_000..1_000_000_000 => format!("{:.1} MB", bytes as f64 / 1e6),
-        _ => format!("{:.1} GB", bytes as f64 / 1e9),
-    }
 }
 
 #[cfg(test)]

@@ -73,10 +73,13 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
     while flags.wait && !is_at_rest(&cluster) {
         let line = progress(&cluster);
         if line != last && !flags.output.is_json() {
-            print(&format!("{}\n", printable(&line)))?;
+            print(&format!("{}\n", readable::printable(&line)))?;
         }
         if flags.timeout.is_some_and(|seconds| waited.as_secs() >= seconds) {
-            bail!("the migration has not come to rest within the timeout: {}", printable(&line));
+            bail!(
+                "the migration has not come to rest within the timeout: {}",
+                readable::printable(&line)
+            );
         }
         std::thread::sleep(POLL);
         last = line;
@@ -163,8 +166,9 @@ fn render(cluster: &Cluster, status: &QuorateClusterStatus) -> String {
         ("Held version:", migration.held_version.clone()),
         ("Backup:", migration.backup_name.clone()),
     ];
-    let facts =
-        facts.into_iter().filter_map(|(label, value)| Some([label.to_owned(), printable(&value?)]));
+    let facts = facts
+        .into_iter()
+        .filter_map(|(label, value)| Some([label.to_owned(), readable::printable(&value?)]));
     let mut text = columns(&facts.collect::<Vec<_>>(), "");
     let etcd = migration
         .etcd_members
@@ -173,7 +177,7 @@ fn render(cluster: &Cluster, status: &QuorateClusterStatus) -> String {
     let own =
         status.members.iter().map(|member| (&member.name, "operator", member.role, member.health));
     let rows = etcd.chain(own).map(|(name, runs, role, health)| {
-        [name, runs, words::role(role), words::health(health)].map(printable)
+        [name, runs, words::role(role), words::health(health)].map(readable::printable)
     });
     let head = ["MEMBER", "SIDE", "ROLE", "HEALTH"].map(str::to_owned);
     let rows: Vec<[String; 4]> = std::iter::once(head).chain(rows).collect();
@@ -187,13 +191,8 @@ fn render(cluster: &Cluster, status: &QuorateClusterStatus) -> String {
     for (title, lines) in lists.iter().filter(|(_, lines)| !lines.is_empty()) {
         let _ = write!(text, "\n{title}:\n");
         for line in lines {
-            let _ = writeln!(text, "{}", printable(line));
+            let _ = writeln!(text, "{}", readable::printable(line));
         }
     }
     text
-}
-
-/// Names and messages come from the source.
-fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }

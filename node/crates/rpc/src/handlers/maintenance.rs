@@ -211,7 +211,7 @@ async fn send_database(
         version: version.clone(),
     };
     let began = std::time::Instant::now();
-    let size = metrics::size_text(total);
+    let size = readable::size(total);
     tracing::info!(
         total_bytes = total,
         size,

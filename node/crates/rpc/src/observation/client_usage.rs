@@ -81,7 +81,7 @@ impl ClientUsage {
             let lag = stream.upgrade()?.lag();
             Some(Watchers {
                 client: match caller.client() {
-                    Client::Name(name) => usage::text::escape(name.as_bytes()),
+                    Client::Name(name) => readable::escape(name.as_bytes()),
                     Client::Address(address) => address.to_canonical().to_string(),
                 },
                 watchers: lag.watchers as u64,

@@ -322,7 +322,7 @@ async fn raise_no_space(
         let quota = member.quota_bytes();
         tracing::warn!(
             quota_size_bytes = quota,
-            quota_size = metrics::size_text(quota.unsigned_abs()),
+            quota_size = readable::size(quota.unsigned_abs()),
             error = %api::Error::NoSpace,
             "message exceeded backend quota; raising alarm"
         );

@@ -2,8 +2,6 @@
 
 use std::time::Instant;
 
-use metrics::size_text;
-
 use crate::loops::committer::Cause;
 use crate::member::Member;
 
@@ -16,9 +14,9 @@ impl Member {
         tracing::info!(
             path = %path.display(),
             current_db_size_bytes = size_before,
-            current_db_size = size_text(size_before),
+            current_db_size = readable::size(size_before),
             current_db_size_in_use_bytes = in_use_before,
-            current_db_size_in_use = size_text(in_use_before),
+            current_db_size_in_use = readable::size(in_use_before),
             "defragmenting"
         );
         let done = self.committer.defragment(Cause::Requested);
@@ -31,10 +29,10 @@ impl Member {
             path = %path.display(),
             current_db_size_bytes_diff = size as i64 - size_before as i64,
             current_db_size_bytes = size,
-            current_db_size = size_text(size),
+            current_db_size = readable::size(size),
             current_db_size_in_use_bytes_diff = in_use as i64 - in_use_before as i64,
             current_db_size_in_use_bytes = in_use,
-            current_db_size_in_use = size_text(in_use),
+            current_db_size_in_use = readable::size(in_use),
             took = ?began.elapsed(),
             "finished defragmenting directory"
         );

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use metrics::size_text;
 use rafthttp::{BoxFuture, SnapshotStore, SnapshotWriter};
 use raftpb::{MemberId, Message, Snapshot};
 
@@ -176,7 +175,7 @@ impl SnapshotWriter for Receiving {
             let path = blocking(finish).await?;
             self.stats.database_synced.observe(syncing.elapsed());
             self.stats.database_saved.observe(self.began.elapsed());
-            tracing::info!(path = %path.display(), bytes, size = size_text(bytes), "saved database snapshot to disk");
+            tracing::info!(path = %path.display(), bytes, size = readable::size(bytes), "saved database snapshot to disk");
             Ok(())
         })
     }

@@ -10,7 +10,6 @@ use api::etcdserverpb as pb;
 use bytes::Bytes;
 use client::{Connection, Security};
 use membership::Member as MemberInfo;
-use metrics::size_text;
 use platform::{RealRng, Rng as _};
 use rafthttp::RepairPort;
 use sha2::{Digest as _, Sha256};
@@ -186,7 +185,7 @@ impl Saving<'_> {
         self.databases.write(&mut self.incoming, bytes).map_err(not_stored)?;
         if self.reported.elapsed() >= REPORT_INTERVAL {
             self.reported = Instant::now();
-            let size = size_text(self.incoming.file.written());
+            let size = readable::size(self.incoming.file.written());
             set_progress(format!("repairing the database: received {size}"));
         }
         Ok(())

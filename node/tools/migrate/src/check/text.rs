@@ -93,10 +93,10 @@ fn row(member: &Member, cluster: &Cluster) -> [String; 8] {
                 format!("etcd {}", status.version)
             }
         }),
-        status.map(|status| explain::bytes(status.database_bytes)),
+        status.map(|status| readable::size(status.database_bytes)),
         status.and_then(|status| match u64::try_from(status.quota_bytes) {
             Ok(0) => None,
-            Ok(quota) => Some(explain::bytes(quota)),
+            Ok(quota) => Some(readable::size(quota)),
             Err(_) => Some("none".to_owned()),
         }),
         Some(listed.peer_urls.join(",")),

@@ -23,7 +23,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backend::Backend;
-use metrics::size_text;
 use mvcc::{COMPACT_STEP_RECORDS, CompactStep, HASH_STEP_RECORDS, KeyValueHash, Mvcc};
 use tokio::task::JoinHandle;
 
@@ -161,9 +160,9 @@ impl Compaction {
             number_of_keys_compacted = removed,
             hash = hash.hash,
             current_db_size_bytes = size,
-            current_db_size = size_text(size),
+            current_db_size = readable::size(size),
             current_db_size_in_use_bytes = in_use,
-            current_db_size_in_use = size_text(in_use),
+            current_db_size_in_use = readable::size(in_use),
             removed,
             "finished scheduled compaction"
         );

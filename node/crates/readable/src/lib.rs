@@ -1,4 +1,5 @@
-//! Keys as text that is safe in a terminal and in a page, and that can be converted back.
+//! Keys, messages and sizes as text for people: safe in a terminal and in a page.
+#![forbid(unsafe_code)]
 
 use std::fmt::Write as _;
 
@@ -33,6 +34,15 @@ pub fn printable(text: &str) -> String {
     escape_except(text.as_bytes(), &['\\'])
 }
 
+/// [`printable`], cut after so many characters; `…` marks the cut.
+pub fn printable_within(text: &str, characters_max: usize) -> String {
+    let mut shown = printable(text);
+    if let Some((end, _)) = shown.char_indices().nth(characters_max) {
+        shown.replace_range(end.., "…");
+    }
+    shown
+}
+
 /// The inverse of [`escape`].
 pub fn unescape(text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -45,6 +55,18 @@ pub fn unescape(text: &str) -> Vec<u8> {
         rest = &rest[if byte.is_some() { 4 } else { 1 }..];
     }
     bytes
+}
+
+/// A size as etcd logs it: `20 kB`, `2.1 GB`.
+pub fn size(bytes: u64) -> String {
+    if bytes < 10 {
+        return format!("{bytes} B");
+    }
+    let power = bytes.ilog10() / 3;
+    let unit = ["B", "kB", "MB", "GB", "TB", "PB", "EB"][power as usize];
+    let value = (bytes as f64 / 1000_u64.pow(power) as f64 * 10.0).round() / 10.0;
+    let decimals = usize::from(value < 10.0);
+    format!("{value:.decimals$} {unit}")
 }
 
 /// Control characters, and those that have no width or change the direction of text.
@@ -65,5 +87,17 @@ mod tests {
         assert_eq!(printable(&text), text);
         assert_eq!(unescape(&text), key);
         assert_eq!(unescape(r"\xé\x"), r"\xé\x".as_bytes());
+    }
+
+    #[test]
+    fn a_long_text_is_cut_after_it_was_escaped() {
+        assert_eq!(printable_within("abc", 3), "abc");
+        assert_eq!(printable_within("\u{e9}\nabc", 6), r"é\x0aa…");
+    }
+
+    #[test]
+    fn sizes_are_those_of_etcds_log() {
+        let texts = [9, 999, 20_480, 2 << 30, u64::MAX].map(size);
+        assert_eq!(texts, ["9 B", "999 B", "20 kB", "2.1 GB", "18 EB"]);
     }
 }
