@@ -50,7 +50,8 @@ fn check_names(template: &str, values: &BTreeMap<String, String>, metrics: &str)
     for span in template.split('`').skip(1).step_by(2) {
         let name = span.split(['{', '=']).next().unwrap_or_default();
         if (name.starts_with("--") && !values.contains_key(name))
-            || (["quorate_", "etcd_", "grpc_"].iter().any(|start| name.starts_with(start)) && !metrics.contains(&format!("`{name}`")))
+            || (["quorate_", "etcd_", "grpc_"].iter().any(|start| name.starts_with(start))
+                && !metrics.contains(&format!("`{name}`")))
         {
             return Err(format!("{TEMPLATE}: there is no flag or metric {name}"));
         }
