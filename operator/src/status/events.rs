@@ -170,7 +170,7 @@ mod tests {
             events.iter().map(|event| event.note.clone()).collect::<Vec<_>>().join("|")
         };
         let first = notes(Cause::DiskSlow, "for\x1b2 s");
-        let finding = Finding::new(Cause::DiskSlow, "for 2 s").to_string();
+        let finding = Finding::new(Cause::DiskSlow, r"for\x1b2 s").to_string();
         assert!(first.contains("data-a-1") && first.contains(&finding), "{first}");
         assert_eq!(notes(Cause::DiskSlow, "for 3 s"), "");
         assert!(notes(Cause::DiskHangs, "for 4 s").contains("DiskHangs: for 4 s"));

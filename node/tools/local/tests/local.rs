@@ -141,7 +141,7 @@ fn signals_kill_the_leader_restart_it_and_stop_the_cluster() {
     assert!(number(term, "term ", "") >= 2.0, "{healthy}");
     assert_eq!(number(revision, "revision ", ""), 1.0, "{healthy}");
     number(lag, "lag ", "");
-    number(size, "db ", " MB");
+    number(size, "db ", " kB");
     number(speed, "", " requests/s");
 
     // The seventh field, while a member is down.

@@ -284,7 +284,7 @@ fn flags_and_v2_keys_are_reported_without_secrets_or_control_characters() {
     assert!(!text(&run(&cluster, &["--json"], &[])).contains('\u{9b}'));
     let output = text(&run(&cluster, &[&dir], &[]));
     assert!(output.contains("--enable-v2: etcd has removed the v2 API"), "{output}");
-    assert!(output.contains(r"a\u{1b}[2J\nverdict"), "{output}");
+    assert!(output.contains(r"a\x1b[2J\x0averdict"), "{output}");
     for hidden in ["SECRET", "\u{1b}", "disk_unchecked"] {
         assert!(!output.contains(hidden), "{output}");
     }
