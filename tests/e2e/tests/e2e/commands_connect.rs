@@ -313,6 +313,35 @@ fn an_expired_token_is_renewed() {
 }
 
 #[test]
+fn the_prompt_hides_a_password_also_without_a_controlling_terminal() {
+    let Some(cluster) = with_passwords(Kind::Quorate, 1) else {
+        return report_skipped_test("commands_connect", MISSING);
+    };
+    // util-linux's `script` provides the terminal. `setsid` gives it up, as `su -c` does.
+    let line = r#"setsid -w "$PROGRAM" explain --user root --endpoints "$ENDPOINT"; echo "code $?"; stty -a"#;
+    for (keys, expected) in [("SECRETS\x7f\r", "code 0"), ("SECRET\x03", "no password was entered")]
+    {
+        let mut script = Command::new("timeout");
+        script.args(["60", "script", "-qec", line, "/dev/null"]).env("SHELL", "/bin/sh");
+        script.env("PROGRAM", quorate()).env("ENDPOINT", &cluster.members[0].client_url);
+        script.env("ETCDCTL_COMMAND_TIMEOUT", "60s").env("ETCDCTL_DIAL_TIMEOUT", "60s");
+        let mut child =
+            script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("script");
+        let mut input = child.stdin.take().expect("a pipe");
+        let mut output = child.stdout.take().expect("a pipe");
+        let mut prompt = [0; 10];
+        output.read_exact(&mut prompt).expect("a prompt");
+        assert_eq!(&prompt, b"Password: ");
+        input.write_all(keys.as_bytes()).expect("sent");
+        let mut text = String::new();
+        output.read_to_string(&mut text).expect("text");
+        child.wait().expect("it ends");
+        assert!(text.contains(expected) && !text.contains("SECRET"), "{text}");
+        assert!(text.contains(" echo "), "the echo is still off: {text}");
+    }
+}
+
+#[test]
 fn users_and_passwords_are_read_as_by_etcdctl() {
     let (Some(cluster), Some(etcdctl)) = (with_passwords(Kind::Quorate, 1), tool("etcdctl")) else {
         return report_skipped_test("commands_connect", MISSING);
