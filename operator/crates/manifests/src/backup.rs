@@ -22,7 +22,7 @@ use kube::{Resource, ResourceExt as _};
 use sha2::{Digest as _, Sha256};
 
 pub use self::check::{CHECKED_MAX, check_pod, checked_keys};
-use crate::image::{image_name, pull_policy};
+use crate::image::{image_of_backup, pull_policy};
 use crate::names::{MANAGED_BY, METRICS_PORT, REVISION_LABEL, TLS_PATH, operator_secret_name};
 use crate::pod::{SAFE_TO_EVICT, of_user, resources, secret_volume, some};
 use crate::security::{container_security, pod_security};
@@ -371,7 +371,7 @@ impl Command {
         self.optional_flag("directory", (task != Task::Check).then_some(&source.directory));
         self.listen(&owner.namespace().unwrap_or_default(), &name, settings);
         let container = Container {
-            image: Some(image_name(&source.image, &source.version, &settings.image_repository)),
+            image: Some(image_of_backup(source, &settings.image_repository)),
             image_pull_policy: Some(pull_policy(&source.image, &settings.image_repository)),
             resources: Some(resources(overrides)),
             security_context: Some(container_security(overrides)),

@@ -1,9 +1,9 @@
 //! The name and the pull policy of Quorate's image.
 //!
-//! The project publishes no images, so whoever served the default name would supply the members.
+//! The project publishes no images, so the owner of the default name would supply the members.
 //! A Pod therefore pulls only from a repository that the user has named.
 
-use crd::{Image, PullPolicy};
+use crd::{BackupSource, Image, PullPolicy};
 
 /// The name under which `make images` builds the image. No DNS resolves `.invalid`.
 pub const LOCAL_REPOSITORY: &str = "unpublished.invalid/quorate/quorate";
@@ -25,6 +25,17 @@ pub(crate) fn image_name(image: &Image, version: &str, default: &str) -> String 
         Some(digest) => format!("{repository}:{tag}@{digest}"),
         None => format!("{repository}:{tag}"),
     }
+}
+
+/// The image that saves, checks or deletes a backup: that of its cluster at the time of the backup.
+/// A backup outlives that version, and a program of 0.1 does not take today's arguments. The
+/// operator's version reads every format.
+pub(crate) fn image_of_backup(source: &BackupSource, default: &str) -> String {
+    if !source.version.starts_with("0.1.") {
+        return image_name(&source.image, &source.version, default);
+    }
+    let image = Image { tag: None, digest: None, ..source.image.clone() };
+    image_name(&image, env!("CARGO_PKG_VERSION"), default)
 }
 
 /// The `imagePullPolicy` for [`image_name`]. The name alone does not prevent a pull, because a node
@@ -50,6 +61,17 @@ fn is_local(repository: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_backup_of_a_version_that_is_no_longer_run_gets_the_image_of_the_operator() {
+        let image = |version: &str| {
+            let source = serde_json::json!({"clusterID": "1", "directory": "d", "version": version,
+                "image": {"repository": "r.example/q", "tag": "own", "digest": "sha256:1"}});
+            image_of_backup(&serde_json::from_value(source).unwrap(), LOCAL_REPOSITORY)
+        };
+        assert_eq!(image("0.1.0"), concat!("r.example/q:", env!("CARGO_PKG_VERSION")));
+        assert_eq!(image("0.2.0"), "r.example/q:own@sha256:1");
+    }
 
     #[test]
     fn only_a_repository_that_the_user_has_named_is_pulled() {
