@@ -51,6 +51,12 @@ pub(crate) fn insert(
         let name = name.to_string_lossy();
         let Some(long) = long_name(&name) else { continue };
         match setting(program, &name) {
+            // If it were ignored, the signed requests would go to Amazon's endpoint.
+            None if long == "s3-endpoint" => {
+                return Err(cli::usage(format!(
+                    "{name} is no setting; set {PREFIX}STORE_ENDPOINT"
+                )));
+            }
             // A mistyped name must not switch off the encryption or the archive unnoticed.
             None if is_schedule => {
                 return Err(cli::usage(format!(

@@ -293,6 +293,9 @@ fn an_invalid_setting_is_named_and_prevents_a_restart() {
         site.fails(&["schedule", "--now"], 2, expected);
     }
     let mut site = Site::at(dir.path(), "http://127.0.0.1:1");
+    site.set("S3_ENDPOINT", "http://127.0.0.1:1");
+    site.fails(&["list"], 2, "set QUORATE_BACKUP_STORE_ENDPOINT");
+    let mut site = Site::at(dir.path(), "http://127.0.0.1:1");
     site.set("STORE", "s3://backups");
     site.set("STORE_ENDPOINT", "http://not a host");
     site.fails(&["list"], 1, "in QUORATE_BACKUP_STORE_ENDPOINT");
