@@ -46,6 +46,8 @@ fn words(text: &str) -> impl Iterator<Item = String> {
             .any(|two| two[0].is_ascii_lowercase() && two[1].is_ascii_uppercase())
     };
     text.split(is_separator)
+        // The start of a pattern, such as `--grpc-keepalive-*`, is no name.
+        .filter(|word| !word.ends_with(['-', '_']))
         .map(|word| word.trim_matches(['-', '_']).replace('-', "_"))
         .filter(|word| word.starts_with(|first: char| first.is_ascii_alphabetic()))
         .filter(move |word| word.contains('_') || has_hump(word))
