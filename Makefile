@@ -218,4 +218,4 @@ need-rust:
 	$(call need,cc,apt-get install gcc libc6-dev)
 
 need-go:
-	$(call need,go,apt-get install golang-go (1.26 or newer) or the archive from https://go.dev/dl)
+	$(call need,go,Go 1.27 or newer from https://go.dev/dl)

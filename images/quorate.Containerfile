@@ -11,7 +11,7 @@
 # For a reproducible build, name both base images by digest:
 #   --build-arg BUILDER=docker.io/library/rust@sha256:… --build-arg BASE_IMAGE=gcr.io/distroless/cc-debian12@sha256:…
 
-ARG BUILDER=docker.io/library/rust:1.95.0-bookworm
+ARG BUILDER=docker.io/library/rust:1.100.1-bookworm
 # glibc, libgcc, CA certificates, and the user 65532; no shell.
 ARG GROUND=gcr.io/distroless/cc-debian12:nonroot
 # The base image can be set under either name.

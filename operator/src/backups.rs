@@ -23,6 +23,7 @@ mod shared;
 mod silences;
 mod state;
 mod task;
+mod times;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -72,22 +72,20 @@ pub(crate) fn debian_root(name: &str, packages: &[&str], program: &str) -> Resul
 
 /// Returns a virtual environment with the versions that `tests/tools/NAME/requirements.txt` pins.
 pub(crate) fn python(name: &str) -> Result<PathBuf> {
-    pinned(name, &["requirements.txt"], PIP_INSTALL, |_| Ok(())).map_err(|error| {
-        format!("{error}; install Python 3.11 or newer: apt-get install python3-venv")
-    })
+    pinned(name, &["requirements.txt"], PIP_INSTALL, |_| Ok(()))
+        .map_err(|error| format!("{error}; install Python 3.15 or newer, with its module venv"))
 }
 
 /// Returns a directory whose `jars` has the dependencies of `tests/tools/NAME/pom.xml`.
 pub(crate) fn maven(name: &str) -> Result<PathBuf> {
-    pinned(name, &["pom.xml"], MAVEN_COPY, |_| Ok(())).map_err(|error| {
-        format!("{error}; install Maven and a JDK: apt-get install maven default-jdk-headless")
-    })
+    pinned(name, &["pom.xml"], MAVEN_COPY, |_| Ok(()))
+        .map_err(|error| format!("{error}; install Maven 3.10 and a JDK 25, or newer ones"))
 }
 
 /// Returns a directory whose `node_modules` has the packages of `tests/tools/NAME/package-lock.json`.
 pub(crate) fn npm(name: &str) -> Result<PathBuf> {
     pinned(name, &["package-lock.json"], NPM_INSTALL, |_| Ok(()))
-        .map_err(|error| format!("{error}; install Node and npm: apt-get install npm"))
+        .map_err(|error| format!("{error}; install Node.js 26 or newer, with npm"))
 }
 
 /// Returns an environment with the packages of conda-forge that `tests/tools/NAME/packages.txt` pins.

@@ -236,9 +236,9 @@ fn python_suites(name: &str) -> Result<PathBuf> {
 /// The script that runs the tests of `python-suites` and `node-suites`. It needs only Python.
 fn client_suites(name: &str) -> Result<PathBuf> {
     let script = paths::workspace().join("tests/tools").join(name).join("run.py");
-    install::on_path("python3").map(|_| script).ok_or_else(|| {
-        "python3 is not on PATH; install Python 3.11 or newer: apt-get install python3-venv".into()
-    })
+    install::on_path("python3")
+        .map(|_| script)
+        .ok_or_else(|| "python3 is not on PATH; install Python 3.15 or newer".into())
 }
 
 /// The root directory below which nginx, HAProxy and h2load are, unless they are on `PATH`.

@@ -35,9 +35,8 @@ struct Toolset {
 const KUBE_MODULE: &str = "tests/tools/kube";
 /// It has the versions of [`KUBE_MODULE`], so most packages are in Go's build cache.
 const KUBE_TESTS_MODULE: &str = "tests/conformance/kubernetes";
-/// The only module that needs a newer Go than the others; Go downloads [`KUBE_NEXT_GO`] for it.
+/// The next release of Kubernetes.
 const KUBE_NEXT_MODULE: &str = "tests/conformance/kubernetes-1.38";
-const KUBE_NEXT_GO: &str = "go1.27.3";
 /// It needs older libraries of Kubernetes.
 const CERT_MANAGER_MODULE: &str = "tests/tools/cert-manager";
 const CONTAINERD_MODULE: &str = "tests/tools/containerd";
@@ -737,7 +736,6 @@ fn ensure_one(set: &Toolset, go: &Result<String>) -> Result<()> {
     let cache = paths::cache()?.join("tools");
     let links = paths::tools_dir();
     let built = match go {
-        Ok(_) if set.module == KUBE_NEXT_MODULE => build(set, &cache, KUBE_NEXT_GO)?,
         Ok(version) => build(set, &cache, version)?,
         // Without Go, use tools that were built from the same sources before.
         Err(missing) => find_built(set, &cache)?.ok_or_else(|| missing.clone())?,
@@ -752,9 +750,9 @@ fn go_version() -> Result<String> {
     let mut go = Command::new("go");
     // In the module's directory, because its go.mod may select a newer toolchain.
     go.current_dir(paths::workspace().join(TOOLSETS[0].module)).args(["env", "GOVERSION"]);
-    steps::output(&mut go).map(|text| text.trim().to_owned()).map_err(|error| {
-        format!("{error}; install Go 1.26 or newer: apt-get install golang-go, or the archive from https://go.dev/dl")
-    })
+    steps::output(&mut go)
+        .map(|text| text.trim().to_owned())
+        .map_err(|error| format!("{error}; install Go 1.27 or newer from https://go.dev/dl"))
 }
 
 fn build(set: &Toolset, cache: &Path, go: &str) -> Result<PathBuf> {
@@ -788,9 +786,6 @@ fn build(set: &Toolset, cache: &Path, go: &str) -> Result<PathBuf> {
         if WITHOUT_INLINING.contains(&set.module) {
             // The last pattern that matches a package applies.
             go.args(["-gcflags=all=-dwarf=false -l", "-gcflags=std=-dwarf=false"]);
-        }
-        if set.module == KUBE_NEXT_MODULE {
-            go.env("GOTOOLCHAIN", KUBE_NEXT_GO);
         }
         if let Some(modfile) = &modfile {
             go.arg("-modfile").arg(modfile);

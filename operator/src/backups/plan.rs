@@ -13,14 +13,17 @@ mod tests;
 use crd::{BackupPhase, QuorateBackup, QuorateBackupSchedule, Reason, StoreCheck};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
-use schedule::{
-    AHEAD_OF_CLOCK_MAX, ARCHIVER_START, Completed, Cron, LAG_S_MAX, RETRY_AFTER, SettingNames,
-};
+use schedule::{Completed, Cron, LAG_S_MAX, SettingNames};
 
 use super::findings::CHECK_TIMEOUT;
 use super::retention;
 use super::state::{State, created, has_passed};
+use super::times::{self, for_object, for_schedule};
 use crate::observe::backup_pods::Progress;
+
+const AHEAD_OF_CLOCK_MAX: SignedDuration = times::duration(schedule::AHEAD_OF_CLOCK_MAX);
+const ARCHIVER_START: SignedDuration = times::duration(schedule::ARCHIVER_START);
+const RETRY_AFTER: SignedDuration = times::duration(schedule::RETRY_AFTER);
 
 /// Annotation on a backup: the operator's time at its creation. With the API server's time alone, a
 /// difference between the clocks could cause several backups for one time of the schedule.
@@ -106,7 +109,7 @@ pub(super) fn plan(mut observed: Observed<'_>) -> Plan<'_> {
     let last = starts.max().unwrap_or(now);
     let times = Cron::parse(&spec.schedule, spec.time_zone.as_deref(), NAMES).and_then(|cron| {
         let never = "correct spec.schedule: it matches no date in eight years";
-        Ok((cron.next(last).ok_or(never)?, cron))
+        Ok((cron.next(for_schedule(last)).and_then(for_object).ok_or(never)?, cron))
     });
     let (next, cron) = match times {
         Ok(times) => times,
@@ -231,7 +234,8 @@ impl<'a> Observed<'a> {
     fn has_old_users(&self) -> bool {
         let changed = self.archiver.and_then(|archiver| archiver.auth_change_time.as_ref());
         let times = self.current().filter_map(|backup| Some(backup.snapshot()?.time.0));
-        schedule::is_due_for_users(changed.map(|time| time.0), times, self.now)
+        let changed = changed.map(|time| for_schedule(time.0));
+        schedule::is_due_for_users(changed, times.map(for_schedule), for_schedule(self.now))
     }
 
     /// Whether the archiver has begun a history after the newest backup.
@@ -329,7 +333,7 @@ impl<'a> Observed<'a> {
         let at = |time| {
             let backups = self.completed().map(|backup| Completed {
                 backup,
-                taken: taken(backup, self.now),
+                taken: for_schedule(taken(backup, self.now)),
                 is_lost: self.is_lost(backup),
                 is_for_users: is_for_users(backup),
             });
@@ -391,7 +395,7 @@ impl<'a> Observed<'a> {
         let timeout = &self.schedule.spec.timeout;
         let active = self.active().map_or("no backup is running yet".to_owned(), about);
         let due = match last_success {
-            Some(backup) => cron.next(started(backup, self.now)),
+            Some(backup) => cron.next(for_schedule(started(backup, self.now))).and_then(for_object),
             None => Some(created(self.schedule)),
         };
         let due = due.map(|due| self.resumed().map_or(due, |resumed| due.max(resumed)));

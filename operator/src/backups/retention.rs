@@ -4,6 +4,8 @@ use crd::{BackupRetention, QuorateBackup};
 use k8s_openapi::jiff::Timestamp;
 use schedule::{Completed, Retention};
 
+use super::times::for_schedule;
+
 /// The backups that are beyond the limits at `now`. Both lists have the newest first.
 pub(super) fn expired<'a>(
     retention: &BackupRetention,
@@ -17,7 +19,7 @@ pub(super) fn expired<'a>(
         age_max_ms: retention.max_age.as_ref().and_then(|age| age.as_ms().ok()),
         has_archive,
     };
-    retention.expired(backups, continues, now)
+    retention.expired(backups, continues, for_schedule(now))
 }
 
 /// Only neighbors are compared, because the count of recoveries starts again if a status is lost.

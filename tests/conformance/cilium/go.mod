@@ -3,6 +3,6 @@
 //	go list -mod=mod -test -deps github.com/cilium/cilium/pkg/kvstore{,/store,/allocator}
 module quorate/tests/conformance/cilium
 
-go 1.26.6
+go 1.27.0
 
 require github.com/cilium/cilium v1.20.5

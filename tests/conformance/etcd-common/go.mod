@@ -6,7 +6,7 @@
 // ANNOUNCED is the version in tests/tools/etcd, and TESTS the newest one up to it that the module proxy has.
 module quorate/tests/conformance/etcd-common
 
-go 1.26.0
+go 1.27.0
 
 require go.etcd.io/etcd/tests/v3 v3.7.4
 

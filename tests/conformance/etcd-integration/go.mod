@@ -4,7 +4,7 @@
 //	go list -mod=mod -test -deps go.etcd.io/etcd/tests/v3/integration/clientv3/...
 module quorate/tests/conformance/etcd-integration
 
-go 1.26.0
+go 1.27.0
 
 require (
 	go.etcd.io/etcd/api/v3 v3.7.5

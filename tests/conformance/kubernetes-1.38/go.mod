@@ -1,6 +1,6 @@
 // Kubernetes' TestCorrectness. Nothing here imports it, so `go mod tidy` would empty this file. Each module that
 // Kubernetes has in its directory `staging` needs a replacement. go.sum was made by
-//	GOTOOLCHAIN=go1.27.3 go list -mod=mod -deps -test k8s.io/kubernetes/test/integration/apiserver/storage
+//	go list -mod=mod -deps -test k8s.io/kubernetes/test/integration/apiserver/storage
 module quorate/tests/conformance/kubernetes-1.38
 
 go 1.27.0

@@ -3,7 +3,7 @@
 // copy the versions from there, and run `go list -mod=mod -deps -test` on the packages in xtask/src/tools.rs.
 module quorate/tests/conformance/kubernetes
 
-go 1.26.0
+go 1.27.0
 
 replace (
 	k8s.io/api => k8s.io/api v0.37.2

@@ -3,7 +3,7 @@
 //	go list -mod=mod -test -deps vitess.io/vitess/go/vt/topo/etcd2topo
 module quorate/tests/conformance/vitess
 
-go 1.26.8
+go 1.27.0
 
 require (
 	github.com/spf13/pflag v1.0.10 // indirect

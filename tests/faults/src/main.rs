@@ -14,7 +14,6 @@
 //! therefore receives no signal from the terminal, and stops when its input closes, which happens
 //! however this process ends.
 #![forbid(unsafe_code)]
-#![expect(clippy::print_stdout, reason = "a command-line program prints to stdout")]
 
 mod application;
 mod cgroup;

@@ -21,7 +21,6 @@
 //!
 //! Requires root and Linux. Only the scenarios depend on Quorate's operator.
 #![forbid(unsafe_code)]
-#![expect(clippy::print_stdout, reason = "a command-line program prints to standard output")]
 
 mod cgroups;
 mod cleanup;

@@ -1,3 +1,3 @@
 module quorate.dev/tests/tools/certificates
 
-go 1.26
+go 1.27.0

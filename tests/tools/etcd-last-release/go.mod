@@ -2,7 +2,7 @@
 // failpoints with gofail, as etcd's own Makefile does.
 module quorate/tests/tools/etcd-last-release
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	go.etcd.io/etcd/server/v3

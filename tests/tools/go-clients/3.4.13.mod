@@ -1,6 +1,6 @@
 module quorate/tests/tools/go-clients
 
-go 1.26.0
+go 1.27.0
 
 require go.etcd.io/etcd v0.5.0-alpha.5.0.20200824191128-ae9734ed278b
 

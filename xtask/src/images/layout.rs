@@ -236,7 +236,7 @@ fn blob(contents: &[u8]) -> String {
 }
 
 fn hex(contents: &[u8]) -> String {
-    Sha256::digest(contents).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(contents))
 }
 
 /// Compresses with gzip, without a file name and a time in the header.

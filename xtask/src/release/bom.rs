@@ -112,7 +112,7 @@ impl Bom {
         }
         for (path, contents) in files {
             let path = format!("/{path}");
-            let hashes = sha256(&format!("{:x}", Sha256::digest(contents)));
+            let hashes = sha256(&hex::encode(Sha256::digest(contents)));
             bom.add(json!({REFERENCE: path, "type": "file", "name": path, "hashes": hashes}));
             if let Some((system, package)) = debian_package(&path, contents) {
                 let packages = bom.dependencies.entry(SYSTEM.to_owned()).or_default();
@@ -165,7 +165,7 @@ impl Bom {
 }
 
 fn application(name: &str, version: &str, program: &Path) -> Result<Value> {
-    let hashes = sha256(&format!("{:x}", Sha256::digest(read(program)?)));
+    let hashes = sha256(&hex::encode(Sha256::digest(read(program)?)));
     Ok(
         json!({REFERENCE: name, "type": "application", "name": name, "version": version, "hashes": hashes}),
     )

@@ -13,8 +13,6 @@ use crate::{Result, paths, steps};
 /// The oldest glibc on which the released programs run.
 pub(crate) const GLIBC: &str = "2.28";
 
-const GCC: &str = "14";
-
 /// `$0` is the directory, the other arguments are the packages. conda-forge's gcc would write its
 /// own directory into each program as a search path for libraries.
 const INSTALL: &str = r#"
@@ -33,12 +31,14 @@ pub(crate) struct Architecture {
     pub(crate) machine: &'static str,
     /// The name of the platform in conda-forge.
     conda: &'static str,
+    /// The newest gcc that conda-forge has for it.
+    gcc: &'static str,
 }
 
 impl Architecture {
     pub(crate) const ALL: [Architecture; 2] = [
-        Architecture { name: "amd64", machine: "x86_64", conda: "linux-64" },
-        Architecture { name: "arm64", machine: "aarch64", conda: "linux-aarch64" },
+        Architecture { name: "amd64", machine: "x86_64", conda: "linux-64", gcc: "16" },
+        Architecture { name: "arm64", machine: "aarch64", conda: "linux-aarch64", gcc: "15" },
     ];
 
     /// The architecture with this name, `amd64` or `arm64`.
@@ -69,12 +69,13 @@ pub(crate) struct Toolchain {
 impl Toolchain {
     /// Installs the toolchain and Rust's standard library for the architecture, if necessary.
     pub(crate) fn ensure(architecture: Architecture) -> Result<Toolchain> {
-        let name = format!("gcc-{GCC}-glibc-{GLIBC}-{}", architecture.name);
+        let gcc = architecture.gcc;
+        let name = format!("gcc-{gcc}-glibc-{GLIBC}-{}", architecture.name);
         let home = paths::cache()?.join("tools").join(&name);
         if !home.join("complete").is_file() {
             let mut shell = Command::new("sh");
             shell.args(["-euc", INSTALL]).arg(&home).args([
-                format!("gcc_impl_{}={GCC}", architecture.conda),
+                format!("gcc_impl_{}={gcc}", architecture.conda),
                 format!("sysroot_{}={GLIBC}", architecture.conda),
             ]);
             steps::step(&format!("install {name}"), &mut shell).map_err(|error| {

@@ -80,18 +80,17 @@ fn read(report: &str, is_past_deadline: bool) -> quick_xml::Result<Outcome> {
             _ => continue,
         };
         match element.name().as_ref() {
-            b"testcase" => {
+            "testcase" => {
                 let program = attribute(&element, "classname")?;
                 test = format!("{program} {}", attribute(&element, "name")?);
                 outcome.passed += 1;
             }
-            b"failure" | b"error" => {
+            "failure" | "error" => {
                 outcome.passed = outcome.passed.saturating_sub(1);
                 if is_past_deadline && attribute(&element, "message")? == KILLED {
                     continue;
                 }
                 let text = reader.read_text(element.name())?;
-                let text = String::from_utf8_lossy(&text);
                 let text = unescape(&text)?;
                 let lines = text.lines().take_while(|line| *line != "stack backtrace:");
                 let lines = lines.filter(|line| !line.is_empty()).take(MESSAGE_LINES_MAX);
@@ -106,7 +105,7 @@ fn read(report: &str, is_past_deadline: bool) -> quick_xml::Result<Outcome> {
 /// Empty if the element does not have it.
 fn attribute(element: &BytesStart<'_>, name: &str) -> quick_xml::Result<String> {
     let found = element.try_get_attribute(name)?;
-    Ok(found.map(|found| String::from_utf8_lossy(&found.value).into_owned()).unwrap_or_default())
+    Ok(found.map(|found| found.value.into_owned()).unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -116,6 +116,7 @@ fn python(files: &[&str]) -> Result<Vec<String>> {
     let ruff = |name: &str, arguments: [&str; 2]| {
         let mut command = Command::new(&program);
         command.args(arguments).args(["--isolated", "--no-cache", "--quiet"]);
+        command.arg("--target-version=py315");
         run(name, command.args(files))
     };
     let mut problems = ruff("ruff check", ["check", "--output-format=concise"])?;

@@ -362,7 +362,7 @@ mod tests {
         let mut bytes = query.as_slice().to_vec();
         bytes[2] |= 0x80;
         bytes[7] = 2;
-        for label in [b'a', b'b'] {
+        for label in *b"ab" {
             bytes.extend(b"\xc0\x0c\0\x0c\0\x01\0\0\0\x3c\0\x08\x01");
             bytes.extend([label]);
             bytes.extend(b"\x04test\0");

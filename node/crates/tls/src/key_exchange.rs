@@ -12,6 +12,7 @@
 use std::sync::LazyLock;
 
 use libcrux_ml_kem::mlkem768::{self, MlKem768Ciphertext, MlKem768KeyPair, MlKem768PublicKey};
+use ring::rand::SecureRandom as _;
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{ActiveKeyExchange, CompletedKeyExchange, SharedSecret, SupportedKxGroup};
 use rustls::{Error, NamedGroup, PeerMisbehaved, ProtocolVersion};
@@ -161,7 +162,7 @@ fn join(kem: &[u8], curve: &SharedSecret) -> SharedSecret {
 
 fn random<const BYTES: usize>() -> Result<[u8; BYTES], Error> {
     let mut bytes = [0; BYTES];
-    rustls::crypto::ring::default_provider().secure_random.fill(&mut bytes)?;
+    ring::rand::SystemRandom::new().fill(&mut bytes).map_err(|_| Error::FailedToGetRandomBytes)?;
     Ok(bytes)
 }
 

@@ -39,6 +39,7 @@ pub(crate) fn provider(suites: &CipherSuites) -> Arc<CryptoProvider> {
 }
 
 pub(crate) fn provider_with(suites: &CipherSuites, groups: Groups) -> Arc<CryptoProvider> {
+    #[expect(deprecated, reason = "for its lack of post-quantum groups, which the next line adds")]
     let mut provider = ring::default_provider();
     provider.kx_groups = groups.supported();
     provider.cipher_suites.retain(|suite| suites.allows(suite));

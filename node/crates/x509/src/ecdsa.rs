@@ -97,7 +97,7 @@ impl Curve {
     pub(crate) fn point_of(self, scalar: &[u8]) -> Option<Vec<u8>> {
         on_curve!(self, on => {
             let key = on::SigningKey::from_slice(scalar).ok()?;
-            Some(on::VerifyingKey::from(&key).to_encoded_point(false).as_bytes().to_vec())
+            Some(on::VerifyingKey::from(&key).to_sec1_point(false).as_bytes().to_vec())
         })
     }
 

@@ -5,7 +5,7 @@
 //! constant-time arithmetic of `crypto-bigint`. ring verifies each such signature before it is used,
 //! because a wrong one would reveal the key.
 
-use crypto_bigint::modular::runtime_mod::{DynResidue, DynResidueParams};
+use crypto_bigint::modular::{FixedMontyForm, FixedMontyParams};
 use crypto_bigint::{Limb, U1536, U2048, U4096, Uint};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use ring::signature::{self, RsaEncoding, RsaKeyPair};
@@ -99,18 +99,18 @@ fn encoding(algorithm: Algorithm) -> Option<&'static dyn RsaEncoding> {
 fn power<const LIMBS: usize>(d: &[u8], numbers: [&[u8]; 5]) -> Option<Power> {
     let length = Uint::<LIMBS>::BYTES;
     let [p, q, ..] = numbers;
-    // The arithmetic panics for an even modulus, and for the divisor 0.
-    if p.last()? & q.last()? & 1 == 0 || p == [1] || q == [1] {
+    // The arithmetic needs a modulus above 1.
+    if p == [1] || q == [1] {
         return None;
     }
-    let exponent_bits = p.len().max(q.len()) * 8;
+    let exponent_bits = u32::try_from(p.len().max(q.len()) * 8).ok()?;
     let [p, q, dp, dq, q_inverse] =
         numbers.map(|number| Some(Uint::<LIMBS>::from_be_slice(&der::padded(number, length)?)));
-    let p = DynResidueParams::new(&p?);
-    let q = DynResidueParams::new(&q?);
+    let p = FixedMontyParams::new(p?.to_odd().into_option()?);
+    let q = FixedMontyParams::new(q?.to_odd().into_option()?);
     let dp = dp?;
     let dq = dq?;
-    let q_inverse = DynResidue::new(&q_inverse?, p);
+    let q_inverse = FixedMontyForm::new(&q_inverse?, &p);
     let halves = move |number: &[u8]| {
         let number = der::padded(number, 2 * length)?;
         let (high, low) = number.split_at(length);
@@ -118,21 +118,21 @@ fn power<const LIMBS: usize>(d: &[u8], numbers: [&[u8]; 5]) -> Option<Power> {
         Some((low, high))
     };
     for (prime, exponent) in [(p, dp), (q, dq)] {
-        let order = prime.modulus().wrapping_sub(&Uint::ONE);
-        (Uint::const_rem_wide(halves(d)?, &order).0 == exponent).then_some(())?;
+        let order = prime.modulus().wrapping_sub(&Uint::ONE).to_nz().into_option()?;
+        (Uint::rem_wide(halves(d)?, &order) == exponent).then_some(())?;
     }
     Some(Box::new(move |base: &[u8]| {
         let (low, high) = halves(base)?;
-        let modulo = |prime: DynResidueParams<LIMBS>, exponent: &Uint<LIMBS>| {
-            let radix = DynResidue::new(&Uint::MAX, prime) + DynResidue::one(prime);
-            let base = DynResidue::new(&high, prime) * radix + DynResidue::new(&low, prime);
+        let modulo = |prime: &FixedMontyParams<LIMBS>, exponent: &Uint<LIMBS>| {
+            let radix = FixedMontyForm::new(&Uint::MAX, prime) + FixedMontyForm::one(prime);
+            let base = FixedMontyForm::new(&high, prime) * radix + FixedMontyForm::new(&low, prime);
             base.pow_bounded_exp(exponent, exponent_bits)
         };
-        let by_q = modulo(q, &dq).retrieve();
-        let factor = (modulo(p, &dp) - DynResidue::new(&by_q, p)) * q_inverse;
-        let (low, high) = factor.retrieve().mul_wide(q.modulus());
-        let (low, carry) = low.adc(&by_q, Limb::ZERO);
-        let (high, _) = high.adc(&Uint::ZERO, carry);
+        let by_q = modulo(&q, &dq).retrieve();
+        let factor = (modulo(&p, &dp) - FixedMontyForm::new(&by_q, &p)) * q_inverse;
+        let (low, high) = factor.retrieve().widening_mul(q.modulus());
+        let (low, carry) = low.carrying_add(&by_q, Limb::ZERO);
+        let (high, _) = high.carrying_add(&Uint::ZERO, carry);
         let words = low.as_words().iter().chain(high.as_words()).rev();
         Some(words.flat_map(|word| word.to_be_bytes()).collect())
     }))

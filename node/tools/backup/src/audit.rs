@@ -154,7 +154,7 @@ fn gaps(
     let next = last.saturating_add(1);
     // A listing may skip segments that are written while it runs.
     let stored = segments.into_iter().filter(|segment| *segment.start() <= last);
-    for revisions in stored.chain([next..=next]) {
+    for revisions in stored.chain(std::iter::once(next..=next)) {
         if *revisions.start() > covered.saturating_add(1) {
             gaps.push(Gap { first_revision: covered + 1, last_revision: revisions.start() - 1 });
         }

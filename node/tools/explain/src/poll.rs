@@ -155,6 +155,7 @@ async fn round(
 ///
 /// # Errors
 /// Why there is no status.
+#[expect(clippy::result_large_err, reason = "an answer is larger still")]
 pub async fn poll(
     endpoint: &str,
     target: &Target,

@@ -51,20 +51,19 @@ impl Parsed {
     }
 
     pub(crate) fn common_name(&self) -> String {
-        let names = self.0.tbs_certificate.subject.0.iter();
-        let mut attributes = names.flat_map(|name| name.0.iter());
+        let mut attributes = self.0.tbs_certificate().subject().iter();
         let name = attributes.find(|attribute| attribute.oid == COMMON_NAME);
         let bytes = name.map(|attribute| attribute.value.value()).unwrap_or_default();
         String::from_utf8_lossy(bytes).into_owned()
     }
 
     pub(crate) fn since_s(&self) -> u64 {
-        let from = self.0.tbs_certificate.validity.not_before;
+        let from = self.0.tbs_certificate().validity().not_before;
         from.to_unix_duration().as_secs()
     }
 
     pub(crate) fn until_s(&self) -> u64 {
-        let until = self.0.tbs_certificate.validity.not_after;
+        let until = self.0.tbs_certificate().validity().not_after;
         until.to_unix_duration().as_secs()
     }
 
@@ -74,7 +73,7 @@ impl Parsed {
 
     /// The error for a time at which it is not valid. `kind` is its place in the chain.
     pub(crate) fn invalid(&self, kind: &str) -> Error {
-        let validity = &self.0.tbs_certificate.validity;
+        let validity = self.0.tbs_certificate().validity();
         Error::Validity {
             which: format!("the {kind} {:?}", self.common_name()),
             since: validity.not_before.to_string(),
@@ -84,7 +83,7 @@ impl Parsed {
 
     /// Whether this authority may sign another one.
     pub(crate) fn permits_intermediates(&self) -> bool {
-        let constraints = self.0.tbs_certificate.get::<BasicConstraints>();
+        let constraints = self.0.tbs_certificate().get_extension::<BasicConstraints>();
         matches!(constraints, Ok(Some((_, basic))) if basic.ca && basic.path_len_constraint.is_none())
     }
 
@@ -97,12 +96,12 @@ impl Parsed {
 
     /// Whether this certificate names `authority` as its issuer.
     pub(crate) fn is_issued_by(&self, authority: &Parsed) -> bool {
-        self.0.tbs_certificate.issuer == authority.0.tbs_certificate.subject
+        self.0.tbs_certificate().issuer() == authority.0.tbs_certificate().subject()
     }
 
     /// DNS names and IP addresses.
     pub(crate) fn names(&self) -> BTreeSet<String> {
-        let names = self.0.tbs_certificate.get::<SubjectAltName>();
+        let names = self.0.tbs_certificate().get_extension::<SubjectAltName>();
         let names = names.ok().flatten().map(|(_, names)| names.0);
         let text = |name: GeneralName| match name {
             GeneralName::DnsName(name) => Some(name.as_str().to_owned()),
@@ -150,7 +149,7 @@ pub fn first_certificate(text: &str) -> Result<String, Error> {
 /// The usage that it lacks.
 pub(crate) fn check_usage(certificate: &str, is_member: bool) -> Result<(), Error> {
     let Parsed(certificate) = Parsed::first(certificate)?;
-    let usages = certificate.tbs_certificate.get::<ExtendedKeyUsage>();
+    let usages = certificate.tbs_certificate().get_extension::<ExtendedKeyUsage>();
     match usages.map_err(|error| Error::Malformed(error.to_string()))? {
         Some((_, usages)) if !usages.0.contains(&CLIENT_AUTH) => Err(Error::Usage("clientAuth")),
         Some((_, usages)) if is_member && !usages.0.contains(&SERVER_AUTH) => {

@@ -194,7 +194,7 @@ pub fn archive_revision(
     let inputs = serde_json::json!([spec.store, spec.archive, spec.pod_template, source, tls]);
     let login = login(cluster).map(|(secret, key)| format!("{secret}/{key}"));
     let inputs = inputs.to_string() + &login.unwrap_or_default();
-    format!("{:.12x}", Sha256::digest(inputs))
+    hex::encode(&Sha256::digest(inputs)[..6])
 }
 
 /// The Secret and the key with the password of root, for a Pod that has no certificate of a user.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crd::QuorateCluster;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
+use rustix::rand::{GetRandomFlags, getrandom};
 
 use super::changes::ROOT;
 use crate::context::Scope;
@@ -80,11 +81,10 @@ fn invisible_part(password: &str) -> Option<&'static str> {
 /// 160 random bits as hexadecimal digits.
 pub(super) fn random_password() -> Result<String, Error> {
     let mut bytes = [0; 20];
-    let random = rustls::crypto::ring::default_provider().secure_random;
-    random
-        .fill(&mut bytes)
-        .map_err(|_| Error::Auth("the kernel returned no random bytes".to_owned()))?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    // The kernel fills a buffer of up to 256 bytes completely.
+    getrandom(&mut bytes, GetRandomFlags::empty())
+        .map_err(|error| Error::Auth(format!("the kernel returned no random bytes: {error}")))?;
+    Ok(hex::encode(bytes))
 }
 
 #[cfg(test)]

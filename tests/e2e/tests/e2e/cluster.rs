@@ -71,11 +71,11 @@ fn survive(name: &str, kinds: &[Kind]) {
     };
     let endpoints = cluster.endpoints();
     let load = Load::start(&endpoints, "k", 12);
-    for index in 0..kinds.len() {
+    for member in &mut cluster.members {
         wait_for_writes(&load, 500);
-        cluster.members[index].kill();
+        member.kill();
         wait_for_writes(&load, 700);
-        cluster.members[index].start();
+        member.start();
     }
     let leader = cluster.leader();
     wait_for_writes(&load, 300);

@@ -1,5 +1,4 @@
 //! Fuzz target: gRPC frames with changed bytes, sent to a running member in pieces.
-#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 use std::io::Write as _;
 use std::time::Duration;

@@ -3,7 +3,6 @@
 //!
 //! With `QUORATE_BIN=target/tools/etcd` both members run etcd. A difference in a generated request then
 //! shows that it depends on timing or on random values.
-#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 mod bodies;
 mod cases;

@@ -1,6 +1,5 @@
 //! The JSON gateway with bad input, with clients that do not read or that disconnect, with web pages,
 //! and over websockets.
-#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 mod websockets;
 

@@ -1,6 +1,5 @@
 //! What Go's HTTP server, its `ServeMux` and its handler of metrics do unasked, on each port of etcd
 //! and of Quorate.
-#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};

@@ -1,5 +1,4 @@
 //! Data that released versions have written opens, whole, in this one.
-#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 mod audit_log;
 mod backups;

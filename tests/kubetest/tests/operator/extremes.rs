@@ -1,6 +1,5 @@
 //! Objects with extreme values that the API server accepts: the operator continues with the others, and
 //! each can be deleted.
-#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 mod generated;
 

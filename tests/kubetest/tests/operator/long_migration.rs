@@ -1,6 +1,5 @@
 //! Migrations of three members of real etcd: in, back and in again with 1 GB, with faults in every
 //! step, and with bad input. `QUORATE_MIGRATION_MB` sets the size.
-#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 mod clients;
 mod guards;

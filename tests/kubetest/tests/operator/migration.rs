@@ -1,6 +1,5 @@
 //! `spec.migration` with real etcd: the commands of its two pages, with one member on each side.
 //! `long_migration.rs` has larger clusters, faults and bad input.
-#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 #[path = "../../../e2e/tests/e2e/migration/clients.rs"]
 pub(crate) mod clients;

@@ -289,7 +289,7 @@ impl Client {
             address.ok_or_else(|| Failure::Unavailable("no member is ready".to_owned()))?;
         // The certificate and the key have to be of the same version of the Secret.
         let dir = self.dir.join("..data").canonicalize().unwrap_or_default();
-        let file = |name: &str| Some(dir.join(name)).filter(|_| uses_tls);
+        let file = |name: &str| uses_tls.then(|| dir.join(name));
         let ca = uses_tls.then(|| self.dir.join(AUTHORITIES_AT_START));
         let cert = file("tls.crt");
         let key = file("tls.key");

@@ -122,7 +122,7 @@ impl Observer {
         if header.kind == kind::WINDOW_UPDATE {
             *self.increments.entry(header.id).or_default() += i64::from(number(payload) & U31_MAX);
         } else if header.kind == kind::SETTINGS && !header.has(flag::ACK) {
-            let window = payload.chunks_exact(6).rfind(|entry| entry[..2] == [0, 4]);
+            let window = payload.as_chunks::<6>().0.iter().rfind(|entry| entry[..2] == [0, 4]);
             self.settings.push_back(window.map(|entry| number(&entry[2..]).into()));
         }
     }

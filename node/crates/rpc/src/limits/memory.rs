@@ -385,7 +385,7 @@ impl Held {
     fn grow_up_to(&mut self, memory: &Arc<Memory>, max: usize, bytes: usize) -> bool {
         let more = bytes.saturating_sub(self.bytes);
         let add = |held: usize| held.checked_add(more).filter(|sum| *sum <= max);
-        let has_grown = memory.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        let has_grown = memory.held.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
         if has_grown.is_ok() {
             self.bytes += more;
             if matches!(self.account, Account::Nowhere) {

@@ -201,7 +201,7 @@ fn the_times_are_those_of_cronexpr_except_for_the_end_of_december() {
             continue;
         };
         let cron = Cron::parse(&expression, Some(zone), NAMES).unwrap();
-        let new = cron.next(after).unwrap().to_zoned(old.time_zone().clone());
+        let new = cron.next(after).unwrap().to_zoned_datetime(old.time_zone().clone());
         let was_missed = expression.contains('L') && new.month() == 12 && new.day() > 24;
         assert!(
             new == old || was_missed && new < old,

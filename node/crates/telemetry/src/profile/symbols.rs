@@ -45,18 +45,20 @@ impl Symbols {
         let e_shoff = number(&header[40..48]);
         let e_shnum = number(&header[60..62]);
         let sections = read(e_shoff, e_shnum * SECTION_BYTES as u64)?;
-        let sections: Vec<&[u8]> = sections.chunks_exact(SECTION_BYTES).collect();
+        let (sections, _) = sections.as_chunks::<SECTION_BYTES>();
         let content = |section: &[u8]| read(number(&section[24..32]), number(&section[32..40]));
 
         let stripped = || io::Error::other("it was stripped; use a release, or strip less");
-        let is_table = |section: &&&[u8]| number(&section[4..8]) == SHT_SYMTAB;
+        let is_table = |section: &&[u8; SECTION_BYTES]| number(&section[4..8]) == SHT_SYMTAB;
         let table = sections.iter().find(is_table).ok_or_else(stripped)?;
         let sh_link = number(&table[40..44]) as usize;
         let names = content(sections.get(sh_link).ok_or_else(stripped)?)?;
 
         let load_offset = entry_point()?.wrapping_sub(e_entry);
         let mut functions: Vec<_> = content(table)?
-            .chunks_exact(SYMBOL_BYTES)
+            .as_chunks::<SYMBOL_BYTES>()
+            .0
+            .iter()
             .filter(|symbol| symbol[4] & 0xf == STT_FUNC)
             .map(|symbol| {
                 let start = number(&symbol[8..16]).wrapping_add(load_offset);

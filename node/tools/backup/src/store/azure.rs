@@ -57,7 +57,7 @@ impl Credentials {
     pub(super) fn expiry(&self) -> Option<Timestamp> {
         let Self::Sas(parameters) = self else { return None };
         let (_, text) = parameters.iter().find(|(name, _)| name == "se")?;
-        let midnight = || text.parse::<Date>().ok()?.to_zoned(TimeZone::UTC).ok();
+        let midnight = || text.parse::<Date>().ok()?.to_zoned_datetime(TimeZone::UTC).ok();
         text.parse().ok().or_else(|| Some(midnight()?.timestamp()))
     }
 

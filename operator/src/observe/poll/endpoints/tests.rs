@@ -83,8 +83,13 @@ fn acceptor(pair: &KeyPair, authority_of_clients: &KeyPair) -> TlsAcceptor {
     let mut roots = rustls::RootCertStore::empty();
     let root = CertificateDer::from_pem_slice(authority_of_clients.certificate.as_bytes());
     roots.add(root.unwrap()).unwrap();
-    let verifier = rustls::server::WebPkiClientVerifier::builder(roots.into()).build().unwrap();
-    let config = rustls::ServerConfig::builder().with_client_cert_verifier(verifier);
+    tls::install_for_libraries();
+    let provider = rustls::crypto::CryptoProvider::get_default().unwrap();
+    let verifier =
+        rustls::server::WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
+    let config = rustls::ServerConfig::builder_with_provider(provider.clone());
+    let config = config.with_safe_default_protocol_versions().unwrap();
+    let config = config.with_client_cert_verifier(verifier.build().unwrap());
     Arc::new(config.with_single_cert(vec![certificate], key).unwrap()).into()
 }
 

@@ -455,7 +455,7 @@ fn the_limits_of_a_connection_are_announced() {
             }
         };
         let value = |name: u16| {
-            let mut settings = settings.chunks_exact(6);
+            let mut settings = settings.as_chunks::<6>().0.iter();
             let found = settings.find(|setting| setting[..2] == name.to_be_bytes());
             found
                 .map(|setting| u32::from_be_bytes([setting[2], setting[3], setting[4], setting[5]]))

@@ -1,5 +1,4 @@
 //! Reads of pages that the kernel has evicted, from a disk that allows the member two reads a second.
-#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 use std::os::unix::fs::MetadataExt as _;
 

@@ -24,7 +24,7 @@ fn header(member: &Member) -> Value {
 
 /// Puts an object into the bucket. Returns its key and its correct checksum.
 fn stored(tool: &Tool, bytes: &[u8]) -> Value {
-    let sha256 = format!("{:x}", Sha256::digest(bytes));
+    let sha256 = hex::encode(Sha256::digest(bytes));
     fs::write(tool.s3.file(&sha256), bytes).expect("the test directory is writable");
     json!({"key": sha256, "sha256": sha256})
 }

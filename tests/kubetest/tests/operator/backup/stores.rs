@@ -175,7 +175,7 @@ fn only_the_user_and_the_group_can_read_a_volume() {
     for entry in walkdir::WalkDir::new(tool.s3.file("d")) {
         let entry = entry.unwrap();
         let expected = if entry.file_type().is_dir() { 0o750 } else { 0o640 };
-        let mode = entry.metadata().unwrap().permissions().mode() & 0o777;
+        let mode = fs::metadata(entry.path()).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode, expected, "{entry:?}");
     }
 }

@@ -84,7 +84,7 @@ impl LockMemory {
             let add = |held| Some(held + more).filter(|held| *held <= max);
             self.budget
                 .held
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, add)
                 .map_err(|held| self.budget.too_many_waiters(held, more, max))?;
         }
         self.bytes = bytes;

@@ -1,5 +1,4 @@
 //! Stores that lose snapshots, objects that lose their status, and values as people write them.
-#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 use serde_json::{Value, json};
 
