@@ -7,9 +7,6 @@ import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
-
-T = TypeVar("T")
 
 WORKSPACE = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ["QUORATE_TARGET"])
@@ -59,7 +56,7 @@ def run(*command: str | Path, cwd: Path | None = None) -> str:
     return done.stdout.strip()
 
 
-def eventually(attempt: Callable[[], T]) -> T:
+def eventually[T](attempt: Callable[[], T]) -> T:
     """Repeats an attempt until none of its assertions fails."""
     deadline = time.monotonic() + DEADLINE_S
     while True:
