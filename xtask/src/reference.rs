@@ -72,14 +72,12 @@ fn generate((name, generator): &Page) -> Result<(String, String)> {
 
 /// The output of `PROGRAM reference TOPIC`, for the program of the same build as xtask.
 fn printed(program: &str, topic: &str) -> Result<String> {
-    let mut folder =
+    let own =
         std::env::current_exe().map_err(|error| format!("cannot find xtask's path: {error}"))?;
-    folder.pop();
-    // Test programs are one level deeper.
-    if folder.ends_with("deps") {
-        folder.pop();
-    }
-    steps::output(Command::new(folder.join(program)).args(["reference", topic]))
+    // A test program is below `<profile>/build`.
+    let build = own.ancestors().find(|folder| cfg!(test) && folder.ends_with("build"));
+    let program = build.unwrap_or(&own).with_file_name(program);
+    steps::output(Command::new(program).args(["reference", topic]))
 }
 
 /// Reads a file by its path in the workspace.

@@ -46,6 +46,11 @@ const INTEGRATION_MODULE: &str = "tests/conformance/etcd-integration";
 const CILIUM_MODULE: &str = "tests/conformance/cilium";
 const VITESS_MODULE: &str = "tests/conformance/vitess";
 
+/// The Go release with which etcd's own release is built; Go downloads it. Go's library decides how etcd
+/// treats certificates, HTTP and JSON, so the programs that Quorate is compared with need this one.
+const GO_OF_ETCD: &str = "go1.26.12";
+const WITH_GO_OF_ETCD: &[&str] = &["etcd", "certificates"];
+
 /// Large modules whose speed no test measures. Without inlining they compile in two thirds of the time.
 const WITHOUT_INLINING: &[&str] = &[
     KUBE_MODULE,
@@ -736,6 +741,7 @@ fn ensure_one(set: &Toolset, go: &Result<String>) -> Result<()> {
     let cache = paths::cache()?.join("tools");
     let links = paths::tools_dir();
     let built = match go {
+        Ok(_) if WITH_GO_OF_ETCD.contains(&set.name) => build(set, &cache, GO_OF_ETCD)?,
         Ok(version) => build(set, &cache, version)?,
         // Without Go, use tools that were built from the same sources before.
         Err(missing) => find_built(set, &cache)?.ok_or_else(|| missing.clone())?,
@@ -748,8 +754,8 @@ fn ensure_one(set: &Toolset, go: &Result<String>) -> Result<()> {
 
 fn go_version() -> Result<String> {
     let mut go = Command::new("go");
-    // In the module's directory, because its go.mod may select a newer toolchain.
-    go.current_dir(paths::workspace().join(TOOLSETS[0].module)).args(["env", "GOVERSION"]);
+    // In the directory of a module, because its go.mod may select a newer toolchain.
+    go.current_dir(paths::workspace().join(KUBE_MODULE)).args(["env", "GOVERSION"]);
     steps::output(&mut go)
         .map(|text| text.trim().to_owned())
         .map_err(|error| format!("{error}; install Go 1.27 or newer from https://go.dev/dl"))
@@ -786,6 +792,9 @@ fn build(set: &Toolset, cache: &Path, go: &str) -> Result<PathBuf> {
         if WITHOUT_INLINING.contains(&set.module) {
             // The last pattern that matches a package applies.
             go.args(["-gcflags=all=-dwarf=false -l", "-gcflags=std=-dwarf=false"]);
+        }
+        if WITH_GO_OF_ETCD.contains(&set.name) {
+            go.env("GOTOOLCHAIN", GO_OF_ETCD);
         }
         if let Some(modfile) = &modfile {
             go.arg("-modfile").arg(modfile);

@@ -32,5 +32,5 @@ pub use process::Process;
 pub use released::{Release, VERSION, later_version};
 pub use rng::Rng;
 pub use rustix::process::Signal;
-pub use tools::{Etcdctl, bench_etcd, quorate, report_skipped_test, tool};
+pub use tools::{Etcdctl, bench_etcd, built, quorate, report_skipped_test, tool};
 pub use wait::eventually;

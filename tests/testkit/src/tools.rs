@@ -33,10 +33,10 @@ pub fn bench_etcd(benchmark: &str) -> std::process::Command {
 }
 
 /// The program of this package, from the same build as the test.
-fn built(package: &str) -> PathBuf {
+pub fn built(package: &str) -> PathBuf {
     let here = std::env::current_exe().expect("the path of the test program is known");
-    let folder = here.ancestors().nth(2).expect("a test program is in <profile>/deps");
-    let path = folder.join(package);
+    let build = here.ancestors().find(|folder| folder.ends_with("build"));
+    let path = build.expect("a test program is below <profile>/build").with_file_name(package);
     assert!(
         path.exists(),
         "{} does not exist; build it with `cargo build -p {package}`",

@@ -1,3 +1,4 @@
 module quorate.dev/tests/tools/certificates
 
-go 1.27.0
+// The Go release of etcd; see GO_OF_ETCD in xtask/src/tools.rs.
+go 1.26.0

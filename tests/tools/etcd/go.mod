@@ -1,6 +1,7 @@
 module quorate/tests/tools/etcd
 
-go 1.27.0
+// The Go release of etcd; see GO_OF_ETCD in xtask/src/tools.rs.
+go 1.26.0
 
 tool (
 	go.etcd.io/bbolt/cmd/bbolt

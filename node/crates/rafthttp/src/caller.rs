@@ -67,7 +67,7 @@ fn identity(config: &Config) -> Result<HeaderMap, Error> {
         (header::PEER_URLS, urls.clone()),
     ];
     for (name, value) in values {
-        let value = HeaderValue::try_from(value).map_err(|_| Error::BadUrl {
+        let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| Error::BadUrl {
             url: urls.clone(),
             reason: "it cannot be put into a header",
         })?;

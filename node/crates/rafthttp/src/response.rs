@@ -91,7 +91,7 @@ pub(crate) fn whole(status: StatusCode, body: impl Into<Bytes>) -> Answer {
 }
 
 pub(crate) fn put(headers: &mut HeaderMap, name: &'static str, value: &str) {
-    match HeaderValue::from_str(value) {
+    match HeaderValue::from_bytes(value.as_bytes()) {
         Ok(value) => {
             headers.insert(name, value);
         }

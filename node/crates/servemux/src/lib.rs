@@ -66,7 +66,7 @@ pub fn redirect(method: &Method, uri: &Uri, path: &str) -> Response<Bytes> {
         let link = html_escape(&location);
         *response.body_mut() = format!("<a href=\"{link}\">Temporary Redirect</a>.\n\n").into();
     }
-    if let Ok(location) = HeaderValue::try_from(location) {
+    if let Ok(location) = HeaderValue::from_bytes(location.as_bytes()) {
         response.headers_mut().insert(header::LOCATION, location);
     }
     response

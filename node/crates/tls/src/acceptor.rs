@@ -17,9 +17,8 @@ use crate::error::{Error, reason};
 use crate::files::{self, Reloaded};
 use crate::handshakes::{Aborted, Handshakes};
 use crate::key::certified_key;
-use crate::key_exchange::Groups;
 use crate::lookups::is_named;
-use crate::provider::provider_with;
+use crate::provider::provider;
 use crate::settings::Settings;
 use crate::socket::Socket;
 use crate::trusted;
@@ -55,15 +54,8 @@ pub struct Acceptor {
 
 struct Inner {
     settings: Settings,
-    configs: Reloaded<Configs>,
+    config: Reloaded<Arc<ServerConfig>>,
     handshakes: Handshakes,
-}
-
-/// One configuration for each value of `Groups`, from the same files.
-#[derive(Clone)]
-struct Configs {
-    all_groups: Arc<ServerConfig>,
-    post_quantum: Arc<ServerConfig>,
 }
 
 impl fmt::Debug for Acceptor {
@@ -120,12 +112,12 @@ impl Acceptor {
         paths.extend(&settings.crl_file);
         let paths = paths.into_iter().cloned().collect();
         let loaded = settings.clone();
-        let configs = Reloaded::new(paths, move || Configs::read(&loaded, protocols));
-        configs.read_now()?;
+        let config = Reloaded::new(paths, move || read_config(&loaded, protocols));
+        config.read_now()?;
         Ok(Acceptor {
             inner: Arc::new(Inner {
                 settings: settings.clone(),
-                configs,
+                config,
                 handshakes: Handshakes::default(),
             }),
         })
@@ -193,8 +185,7 @@ impl Acceptor {
         if let Some(name) = hello.client_hello().server_name() {
             name.clone_into(server_name);
         }
-        let groups = Groups::for_client(hello.client_hello().named_groups().unwrap_or_default());
-        let config = self.inner.configs.get().await?.with(groups);
+        let config = self.inner.config.get().await?;
         let stream = hello.into_stream(config).await?;
         let settings = &self.inner.settings;
         let Some([certificate, ..]) = stream.get_ref().1.peer_certificates() else {
@@ -211,39 +202,23 @@ impl Acceptor {
     }
 }
 
-impl Configs {
-    fn read(settings: &Settings, protocols: Protocols) -> Result<Configs, Error> {
-        let files = settings.certificate.as_ref().ok_or_else(|| {
-            Error::new("cannot listen on TLS: KeyFile and CertFile are not presented")
-        })?;
-        let certified = certified_key(files)?;
-        let verifier = client_verifier(settings)?;
-        let config = |groups| {
-            let provider = provider_with(&settings.cipher_suites, groups);
-            let mut config = ServerConfig::builder_with_provider(provider)
-                .with_protocol_versions(&settings.versions.supported())
-                .map_err(|error| Error::new(format!("the TLS settings cannot be used: {error}")))?
-                .with_client_cert_verifier(verifier.clone())
-                .with_cert_resolver(certified.clone());
-            config.alpn_protocols = protocols.names();
-            // A resumed session would skip the verification of a client certificate that was revoked
-            // or has expired meanwhile. Connections live long, and Go's clients resume none.
-            config.session_storage = Arc::new(NoServerSessionStorage {});
-            config.send_tls13_tickets = 0;
-            Ok::<_, Error>(Arc::new(config))
-        };
-        Ok(Configs {
-            all_groups: config(Groups::All)?,
-            post_quantum: config(Groups::PostQuantumInTls13)?,
-        })
-    }
-
-    fn with(self, groups: Groups) -> Arc<ServerConfig> {
-        match groups {
-            Groups::All => self.all_groups,
-            Groups::PostQuantumInTls13 => self.post_quantum,
-        }
-    }
+fn read_config(settings: &Settings, protocols: Protocols) -> Result<Arc<ServerConfig>, Error> {
+    let files = settings.certificate.as_ref().ok_or_else(|| {
+        Error::new("cannot listen on TLS: KeyFile and CertFile are not presented")
+    })?;
+    let certified = certified_key(files)?;
+    let verifier = client_verifier(settings)?;
+    let mut config = ServerConfig::builder_with_provider(provider(&settings.cipher_suites))
+        .with_protocol_versions(&settings.versions.supported())
+        .map_err(|error| Error::new(format!("the TLS settings cannot be used: {error}")))?
+        .with_client_cert_verifier(verifier)
+        .with_cert_resolver(certified);
+    config.alpn_protocols = protocols.names();
+    // A resumed session would skip the verification of a client certificate that was revoked or has
+    // expired meanwhile. Connections live long, and Go's clients resume none.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(Arc::new(config))
 }
 
 fn client_verifier(settings: &Settings) -> Result<Arc<dyn ClientCertVerifier>, Error> {

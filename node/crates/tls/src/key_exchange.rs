@@ -21,39 +21,13 @@ const X25519_KEY_BYTES: usize = 32;
 
 const INVALID_SHARE: Error = Error::PeerMisbehaved(PeerMisbehaved::InvalidKeyShare);
 
-/// The groups that a handshake may use.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Groups {
-    All,
-    /// For a client that supports X25519MLKEM768. Go's server then selects it, even if the client
-    /// prefers another group or has sent no share for it; rustls would follow the client's order.
-    PostQuantumInTls13,
-}
-
-impl Groups {
-    /// The groups of a server for a client that supports those in `offered`.
-    pub(crate) fn for_client(offered: &[NamedGroup]) -> Groups {
-        if offered.contains(&NamedGroup::X25519MLKEM768) {
-            Groups::PostQuantumInTls13
-        } else {
-            Groups::All
-        }
-    }
-
-    /// In Go's order of preference.
-    pub(crate) fn supported(self) -> Vec<&'static dyn SupportedKxGroup> {
-        static FOR_TLS12: [OnlyTls12; 3] =
-            [OnlyTls12(&X25519), OnlyTls12(&SECP256R1), OnlyTls12(&SECP384R1)];
-        static IS_DISABLED: LazyLock<bool> =
-            LazyLock::new(|| disables_ml_kem(&std::env::var("GODEBUG").unwrap_or_default()));
-        match self {
-            _ if *IS_DISABLED => vec![X25519, SECP256R1, SECP384R1],
-            Groups::All => vec![&Hybrid, X25519, SECP256R1, SECP384R1],
-            Groups::PostQuantumInTls13 => {
-                vec![&Hybrid, &FOR_TLS12[0], &FOR_TLS12[1], &FOR_TLS12[2]]
-            }
-        }
-    }
+/// The groups in Go's order of preference. A server of rustls also prefers the first two, even if the
+/// client has another order.
+pub(crate) fn groups() -> Vec<&'static dyn SupportedKxGroup> {
+    static IS_DISABLED: LazyLock<bool> =
+        LazyLock::new(|| disables_ml_kem(&std::env::var("GODEBUG").unwrap_or_default()));
+    let all = [&Hybrid, SECP384R1, X25519, SECP256R1];
+    all[usize::from(*IS_DISABLED)..].to_vec()
 }
 
 /// Whether a value of `GODEBUG` has `tlsmlkem=0`, with which etcd passes middleboxes that reject the
@@ -115,39 +89,12 @@ impl ActiveKeyExchange for Started {
         Ok(join(&secret, &self.curve.complete(curve_key)?))
     }
 
-    /// X25519 is also sent as a share of its own, so that an older server needs no second round trip.
-    fn hybrid_component(&self) -> Option<(NamedGroup, &[u8])> {
-        Some((NamedGroup::X25519, self.curve.pub_key()))
-    }
-
-    fn complete_hybrid_component(self: Box<Self>, share: &[u8]) -> Result<SharedSecret, Error> {
-        self.curve.complete(share)
-    }
-
     fn pub_key(&self) -> &[u8] {
         &self.share
     }
 
     fn group(&self) -> NamedGroup {
         NamedGroup::X25519MLKEM768
-    }
-}
-
-/// A group that is not selected with TLS 1.3. TLS 1.2 has no post-quantum group, and needs it.
-#[derive(Debug)]
-struct OnlyTls12(&'static &'static dyn SupportedKxGroup);
-
-impl SupportedKxGroup for OnlyTls12 {
-    fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
-        self.0.start()
-    }
-
-    fn name(&self) -> NamedGroup {
-        self.0.name()
-    }
-
-    fn usable_for_version(&self, version: ProtocolVersion) -> bool {
-        version == ProtocolVersion::TLSv1_2
     }
 }
 

@@ -8,7 +8,7 @@ use rustls::crypto::{CryptoProvider, ring};
 use x509::Algorithm::{self, Ecdsa, Ed25519, RsaPkcs1, RsaPss};
 use x509::Hash::{Sha256, Sha384, Sha512};
 
-use crate::key_exchange::Groups;
+use crate::key_exchange;
 use crate::settings::CipherSuites;
 
 /// The signatures in handshakes, the preferred ones first.
@@ -35,13 +35,9 @@ pub fn install_for_libraries() {
 
 /// The cryptography with the enabled cipher suites.
 pub(crate) fn provider(suites: &CipherSuites) -> Arc<CryptoProvider> {
-    provider_with(suites, Groups::All)
-}
-
-pub(crate) fn provider_with(suites: &CipherSuites, groups: Groups) -> Arc<CryptoProvider> {
     #[expect(deprecated, reason = "for its lack of post-quantum groups, which the next line adds")]
     let mut provider = ring::default_provider();
-    provider.kx_groups = groups.supported();
+    provider.kx_groups = key_exchange::groups();
     provider.cipher_suites.retain(|suite| suites.allows(suite));
     Arc::new(provider)
 }

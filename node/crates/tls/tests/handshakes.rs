@@ -629,5 +629,5 @@ fn a_server_selects_the_post_quantum_group_against_the_order_of_the_client() {
         client.negotiated_key_exchange_group().expect("a group").name()
     };
     assert_eq!(negotiated(&rustls::version::TLS13), NamedGroup::X25519MLKEM768);
-    assert_eq!(negotiated(&rustls::version::TLS12), NamedGroup::X25519);
+    assert_eq!(negotiated(&rustls::version::TLS12), NamedGroup::secp384r1);
 }

@@ -109,8 +109,6 @@ impl Curve {
             (Curve::P384, Hash::Sha384) => &signature::ECDSA_P384_SHA384_ASN1,
             _ => {
                 let digest = hash.of(message);
-                // The crates reject hashes that are less than half as long as the curve.
-                let digest = der::padded(&digest, digest.len().max(self.bytes()))?;
                 return on_curve!(self, on => {
                     let key = on::VerifyingKey::from_sec1_bytes(point).ok()?;
                     key.verify_prehash(&digest, &on::Signature::from_der(der).ok()?).ok()

@@ -424,7 +424,7 @@ fn every_port_negotiates_the_post_quantum_key_exchange_of_etcd() {
         return report_skipped_test("post_quantum", "run `cargo xtask tools certificates`");
     };
     let pki = Pki::new();
-    let cases = [("", "X25519MLKEM768"), ("tlsmlkem=0", "X25519")];
+    let cases = [("", "X25519MLKEM768"), ("tlsmlkem=0", "CurveP384")];
     let cases = cases.into_iter().flat_map(|case| [(Kind::Etcd, case), (Kind::Quorate, case)]);
     for (kind, (settings, group)) in cases {
         let Some(mut cluster) = Cluster::prepare(&Spec::of(kind, 1)) else {

@@ -229,15 +229,7 @@ pub(crate) fn program() -> PathBuf {
     if let Some(path) = std::env::var_os("QUORATE_OPERATOR_BIN") {
         return path.into();
     }
-    let here = std::env::current_exe().expect("the path of the test program is known");
-    let folder = here.ancestors().nth(2).expect("a test program is in <profile>/deps");
-    let path = folder.join("quorate-operator");
-    assert!(
-        path.exists(),
-        "{} does not exist; build it with `cargo build -p quorate-operator`, or set QUORATE_OPERATOR_BIN",
-        path.display()
-    );
-    path
+    testkit::built("quorate-operator")
 }
 
 fn spawn(kubeconfig: &std::path::Path, log: &std::path::Path, options: &Options) -> Child {

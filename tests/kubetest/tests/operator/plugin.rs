@@ -6,7 +6,7 @@
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Output};
 
 use serde_json::{Value, json};
@@ -128,15 +128,7 @@ pub(crate) fn plugin() -> PathBuf {
     if let Some(path) = std::env::var_os("QUORATE_PLUGIN_BIN") {
         return path.into();
     }
-    let here = std::env::current_exe().expect("the path of the test program is known");
-    let folder = here.ancestors().nth(2).map(Path::to_owned);
-    let path = folder.expect("a test program is in <profile>/deps").join("kubectl-quorate");
-    assert!(
-        path.exists(),
-        "{} does not exist; build it with `cargo build -p kubectl-quorate`, or set QUORATE_PLUGIN_BIN",
-        path.display()
-    );
-    path
+    testkit::built("kubectl-quorate")
 }
 
 fn annotation(object: &Value) -> &Value {

@@ -171,7 +171,7 @@ fn in_pieces(
 fn failure(status: &Status) -> Response<Bytes> {
     let mut response = with_status(status, to_json::error(status).into());
     if status.code == Code::Unauthenticated
-        && let Ok(message) = HeaderValue::from_str(&status.message)
+        && let Ok(message) = HeaderValue::from_bytes(status.message.as_bytes())
     {
         response.headers_mut().insert(header::WWW_AUTHENTICATE, message);
     }

@@ -197,7 +197,7 @@ fn object(location: Path, entry: &DirEntry) -> Option<Result<ObjectMeta>> {
 fn unless_deleted<T>(result: Result<T, walkdir::Error>) -> Option<Result<T>> {
     match result {
         Err(error) if error.io_error().is_some_and(|io| io.kind() == ErrorKind::NotFound) => None,
-        result => Some(result.map_err(|error| failure(error.to_string()))),
+        result => Some(result.map_err(|error| failure(format!("{:#}", anyhow::Error::new(error))))),
     }
 }
 

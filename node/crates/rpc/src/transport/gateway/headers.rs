@@ -101,11 +101,14 @@ pub(super) fn http_status(code: Code) -> StatusCode {
 
 #[cfg(test)]
 mod tests {
+    use http::HeaderValue;
+
     use super::*;
 
     fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
-        let pair =
-            |&(name, value): &(_, &str)| (HeaderName::from_static(name), value.parse().unwrap());
+        let pair = |&(name, value): &(_, &str)| {
+            (HeaderName::from_static(name), HeaderValue::from_bytes(value.as_bytes()).unwrap())
+        };
         pairs.iter().map(pair).collect()
     }
 
