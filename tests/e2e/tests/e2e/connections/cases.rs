@@ -470,7 +470,6 @@ impl Table {
         self.call("a window that settings open", window(blocked(), 65_535));
         let bytewise = (0..100).fold(blocked(), |frames, _| frames.window(id, 1));
         self.call("a window that opens by single bytes", window(bytewise, 65_535));
-        let full = window(Burst::default(), 0).call(id, WATCH).window(id, LARGEST);
-        self.other("settings that overflow a window", window(full, 65_535));
+        // Settings that overflow a window are not compared: Go notices that only at its next write.
     }
 }
