@@ -19,6 +19,8 @@ pub(super) fn open(flags: &Flags, bucket: &str) -> Result<GoogleCloudStorage> {
         .with_bucket_name(bucket)
         .with_client_options(flags.client_options(Provider::Gcs)?)
         .with_http_connector(Connector::new(flags.endpoint().as_deref()))
+        // Batches need the JSON API, which a proxy or a private endpoint may not admit.
+        .with_disable_bulk_delete(true)
         .with_retry(flags.retry());
     if let Some(endpoint) = flags.endpoint() {
         check_url(&endpoint, "store.gcs.endpoint")?;
