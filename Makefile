@@ -73,7 +73,7 @@ help:
 
 # The first line on standard output is the list of endpoints.
 run: need-rust
-	@[ -x $(TARGET)/quick/quorate ] || echo "Building quorate: about four minutes on two cores, the first time." >&2
+	@[ -x $(TARGET)/quick/quorate ] || echo "Building quorate: about two minutes on two cores, the first time." >&2
 	@cargo build --profile quick --package quorate
 	@exec $(TARGET)/quick/quorate local --console $(ARGS)
 

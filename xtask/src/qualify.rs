@@ -24,19 +24,19 @@ const fn step(name: &'static str, minutes: u64, command: &'static str) -> Step {
 const STEPS: &[Step] = &[
     step("check", 2, "make check"),
     step("core", 10, "make test"),
-    step("large", 17, "make test-all ARGS=--large"),
-    step("model-checkers", 2, "make more SUITES='schedules planner-whole' ROUNDS=1"),
-    step("differential", 5, "make more SUITES=model ROUNDS=1"),
+    step("large", 16, "make test-all ARGS=--large"),
+    step("model-checkers", 3, "make more SUITES='schedules planner-whole' ROUNDS=1"),
+    step("differential", 2, "make more SUITES=model ROUNDS=1"),
     step("fuzz", 1, "make more SUITES=fuzz QUORATE_FUZZ_S=30"),
     step("fuzz-coverage", 2, "cargo xtask fuzz 10"),
     // The large tier has the quick functions of etcd's other suites.
     step("etcd-suites", 2, "make more SUITES='etcd-robustness etcd-regressions' ROUNDS=1"),
     // From here to the benchmarks, the steps share one release build of the member.
     step("simulation", 1, "make more SUITES=simulation ROUNDS=1"),
-    step("kubernetes-suites", 3, "make more SUITES=kube-storage"),
-    step("applications", 5, "make more SUITES=applications"),
+    step("kubernetes-suites", 2, "make more SUITES=kube-storage"),
+    step("applications", 3, "make more SUITES=applications"),
     // One test for each of the two procedures.
-    step("migration", 2, "make more SUITES=migration ONLY=with_tls_is QUORATE_MIGRATION_MB=100"),
+    step("migration", 3, "make more SUITES=migration ONLY=with_tls_is QUORATE_MIGRATION_MB=100"),
     step("operator-migration", 2, "make more SUITES=operator-migration ONLY=of_bitnami_moves QUORATE_MIGRATION_MB=100"),
     step("upgrade", 1, "make more SUITES=upgrade"),
     step("profiles", 1, "make test-profiles"),
