@@ -224,9 +224,9 @@ fn program_image(image: &ProgramImage, profile: &str, twice: bool) -> Result<Ima
 /// The layer with these libraries, the CA certificates, the users and the configuration of the resolver.
 fn base_layer(libraries: impl IntoIterator<Item = String>) -> Result<Tree> {
     let mut base = Tree::default();
-    for library in libraries {
-        let name = library.trim_start_matches('/');
-        base.file(name, 0o755, read(Path::new(&library))?);
+    let libraries: BTreeSet<String> = libraries.into_iter().collect();
+    for library in &libraries {
+        base.file(&place_of(library, &libraries), 0o755, read(Path::new(library))?);
     }
     let authorities = Authorities::read()?;
     base.file(CERTIFICATES, 0o644, authorities.bundle);
@@ -243,6 +243,17 @@ fn base_layer(libraries: impl IntoIterator<Item = String>) -> Result<Tree> {
     // Without this file, the C library tries modules that are not in the image before DNS.
     base.file("etc/nsswitch.conf", 0o644, b"hosts: files dns\n".to_vec());
     Ok(base)
+}
+
+/// The path of a library in an image. The loader has no cache there, so it finds only what is next to
+/// the C library, and not the libgcc of a compiler in another folder.
+fn place_of(library: &str, all: &BTreeSet<String>) -> String {
+    let name = library.rsplit('/').next().unwrap_or(library);
+    let is_loader = name.starts_with("ld-");
+    let folder = all.iter().find_map(|other| other.strip_suffix("libc.so.6"));
+    let path =
+        folder.filter(|_| !is_loader).map_or(library.to_owned(), |folder| [folder, name].concat());
+    path.trim_start_matches('/').to_owned()
 }
 
 /// The `config` object of the image: user, entry point, ports and labels.
@@ -558,6 +569,16 @@ mod tests {
         let pinned = webpki_root_certs::TLS_SERVER_ROOT_CERTS;
         assert!(trusted.iter().map(pem::Pem::contents).eq(pinned.iter().map(|root| &root[..])));
         assert!(!files["usr/share/doc/webpki-root-certs/LICENSE"].is_empty());
+    }
+
+    #[test]
+    fn libraries_are_where_the_loader_searches_without_a_cache() {
+        let all = ["/lib/x/libc.so.6", "/lib64/ld-linux-x86-64.so.2", "/opt/cc/lib/libgcc_s.so.1"];
+        let set = all.map(str::to_owned).into();
+        assert_eq!(
+            all.map(|library| super::place_of(library, &set)),
+            ["lib/x/libc.so.6", "lib64/ld-linux-x86-64.so.2", "lib/x/libgcc_s.so.1"]
+        );
     }
 
     #[test]
