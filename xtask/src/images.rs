@@ -226,7 +226,11 @@ fn base_layer(libraries: impl IntoIterator<Item = String>) -> Result<Tree> {
     let mut base = Tree::default();
     let libraries: BTreeSet<String> = libraries.into_iter().collect();
     for library in &libraries {
-        base.file(&place_of(library, &libraries), 0o755, read(Path::new(library))?);
+        let place = place_of(library, &libraries);
+        // The copy of the distribution has a package, by which scanners know it.
+        let of_system = Path::new("/").join(&place);
+        let source = if of_system.exists() { &of_system } else { Path::new(library) };
+        base.file(&place, 0o755, read(source)?);
     }
     let authorities = Authorities::read()?;
     base.file(CERTIFICATES, 0o644, authorities.bundle);
