@@ -46,7 +46,7 @@ fn azure_accepts_an_account_key() {
     for (flag, expected) in [
         ("--store=az://shop/other".to_owned(), "create the container"),
         ("--store=az://backups".to_owned(), "az://ACCOUNT/CONTAINER"),
-        (format!("--store-endpoint={}/backups?sig=a", azurite.url), "without a query or a token"),
+        (format!("--store-endpoint={}/backups?sig=a", azurite.url), "without a query, a user or a"),
     ] {
         tool.flags = [&flags[..], &[flag]].concat();
         tool.assert_all_commands_fail(&manifest, expected);
