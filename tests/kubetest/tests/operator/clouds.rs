@@ -46,7 +46,10 @@ fn azure_accepts_an_account_key() {
     for (flag, expected) in [
         ("--store=az://shop/other".to_owned(), "create the container"),
         ("--store=az://backups".to_owned(), "az://ACCOUNT/CONTAINER"),
-        (format!("--store-endpoint={}/backups?sig=a", azurite.url), "without a query, a user or a"),
+        (
+            format!("--store-endpoint={}/backups?sig=a", azurite.url),
+            "without a query, a user or a token",
+        ),
     ] {
         tool.flags = [&flags[..], &[flag]].concat();
         tool.assert_all_commands_fail(&manifest, expected);
