@@ -47,8 +47,11 @@ mod workers_source {
 mod backend_source {
     pub(crate) mod arrival;
     pub(crate) mod bucket;
+    pub(crate) mod check;
+    pub(crate) mod checksum;
     pub(crate) mod commit_record;
     pub(crate) mod committer;
+    pub(crate) mod coverage;
     pub(crate) mod cow;
     pub(crate) mod cursor;
     pub(crate) mod defragment;

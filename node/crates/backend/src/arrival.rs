@@ -1,7 +1,7 @@
 //! Reads the leaves of a file while its bytes arrive.
 //!
 //! Which pages are in the tree is known only at the end. So each page that looks like a leaf is
-//! checked, its elements go to the caller, and its outline stays in memory: a leaf with only the first
+//! verified, its elements go to the caller, and its outline stays in memory: a leaf with only the first
 //! and the last key. The check of the tree then uses the outlines, and reads only the other pages
 //! from the file. An outline depends only on the bytes at its position, so those of free pages do no
 //! harm.
@@ -14,10 +14,11 @@ use std::sync::Arc;
 use platform::{MapSlice, Mapping};
 
 use crate::bucket::Bucket;
+use crate::checksum::{self, PageSum};
 use crate::error::{Damage, Error};
 use crate::meta::{META_BYTES, Meta};
 use crate::page::{ELEMENT_BYTES, FLAG_LEAF, PAGE_HEADER_BYTES, Page, PageHeader};
-use crate::pages::Pages;
+use crate::pages::{Pages, Prechecked};
 use crate::tree::{Root, Tree};
 use crate::view::{View, Visit};
 
@@ -43,7 +44,15 @@ pub struct Arrival {
 pub struct Leaves {
     meta: Option<Meta>,
     /// In the order of their numbers.
-    pages: Vec<(u64, Box<[u8]>)>,
+    pages: Vec<Outline>,
+}
+
+#[derive(Debug)]
+struct Outline {
+    id: u64,
+    /// That of the whole leaf, which the check of the tree compares with the page above.
+    sum: Option<PageSum>,
+    bytes: Box<[u8]>,
 }
 
 impl Default for Arrival {
@@ -83,7 +92,7 @@ impl Arrival {
         {
             let len = (1 + u64::from(header.overflow)) * size;
             if len == self.page.len() as u64 {
-                let outline = self.read_leaf(take).map(|outline| (self.id, outline));
+                let outline = self.read_leaf(take);
                 self.leaves.pages.extend(outline);
             } else if len <= LEAF_BYTES_MAX {
                 self.needed = len as usize;
@@ -95,9 +104,10 @@ impl Arrival {
         self.needed = size as usize;
     }
 
-    /// Returns the outline.
-    fn read_leaf(&self, take: &mut TakeElement<'_>) -> Option<Box<[u8]>> {
-        let page = Page::parse(Cow::Borrowed(&self.page), self.id).ok()?;
+    fn read_leaf(&self, take: &mut TakeElement<'_>) -> Option<Outline> {
+        let mut page = Page::parse(Cow::Borrowed(&self.page), self.id).ok()?;
+        let sum = checksum::check_page(&mut page, None).ok()?;
+        checksum::check_records(&page).ok()?;
         let mut last: &[u8] = &[];
         for index in 0..page.count() {
             let element = page.leaf_element(index).ok()?;
@@ -117,7 +127,7 @@ impl Arrival {
             outline[at..at + ELEMENT_BYTES].copy_from_slice(fields.as_flattened());
             outline.extend_from_slice(key);
         }
-        Some(outline.as_slice().into())
+        Some(Outline { id: self.id, sum, bytes: outline.as_slice().into() })
     }
 }
 
@@ -137,7 +147,7 @@ impl Leaves {
     ) -> Result<Vec<bool>, Error> {
         let outlined = self.tree(view.tree())?;
         let tree = outlined.as_ref().unwrap_or(view.tree());
-        let mut is_used = vec![false; self.pages.last().map_or(0, |(id, _)| *id as usize + 1)];
+        let mut is_used = vec![false; self.pages.last().map_or(0, |last| last.id as usize + 1)];
         let root = tree.root(bucket);
         let has_outlines = outlined.is_some() && matches!(root, Some(Root::Page(_)));
         let mut scan = || -> Result<(), Damage> {
@@ -158,8 +168,12 @@ impl Leaves {
     }
 
     pub(crate) fn get(&self, id: u64) -> Option<&[u8]> {
-        let at = self.pages.binary_search_by_key(&id, |(id, _)| *id).ok()?;
-        Some(&self.pages[at].1)
+        Some(&self.outline(id)?.bytes)
+    }
+
+    fn outline(&self, id: u64) -> Option<&Outline> {
+        let at = self.pages.binary_search_by_key(&id, |outline| outline.id).ok()?;
+        Some(&self.pages[at])
     }
 
     /// `tree` with these leaves in the place of its own. `None`: it is not the tree that has arrived.
@@ -172,8 +186,14 @@ impl Leaves {
             file: tree.pages.mapping.clone(),
             page_size: tree.pages.page_size as u64,
         });
-        let pages = Pages { mapping, ..tree.pages.clone() };
+        let pages = Pages { mapping, prechecked: Some(self.clone()), ..tree.pages.clone() };
         Tree::load(pages, tree.meta).map(Some)
+    }
+}
+
+impl Prechecked for Leaves {
+    fn sum_of(&self, id: u64) -> Option<Option<PageSum>> {
+        Some(self.outline(id)?.sum)
     }
 }
 

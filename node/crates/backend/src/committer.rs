@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use failpoint::failpoint;
 
+use crate::coverage::Position;
 use crate::defragment::Copy;
 use crate::error::Error;
 use crate::shared::Shared;
@@ -20,11 +21,13 @@ pub struct Committer {
     pub(crate) store: Store,
     /// The copy of a running defragmentation, or the error that has ended it during a commit.
     pub(crate) copy: Option<Result<Copy, Error>>,
+    /// How far [`Committer::cover_step`] has come.
+    pub(crate) covered: Position,
 }
 
 impl Committer {
     pub(crate) fn new(shared: Arc<Shared>, store: Store) -> Committer {
-        Committer { shared, store, copy: None }
+        Committer { shared, store, copy: None, covered: Position::default() }
     }
 
     /// The check of the pages, if the open has deferred it and its result is still missing.
@@ -34,10 +37,10 @@ impl Committer {
 
     /// Takes the result of [`Committer::page_check`]. After a defragmentation it is not needed.
     pub fn add_free(&mut self, free: FreePages) {
-        let FreePages { tree, pages } = free;
+        let FreePages { tree, found } = free;
         if self.store.unchecked.as_ref().is_some_and(|own| Arc::ptr_eq(own, &tree)) {
             drop(tree);
-            self.store.add_free(&pages);
+            self.store.add_free(&found);
             self.store.release();
             self.shared.report_sizes(&self.store);
         }

@@ -14,14 +14,15 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use crate::bucket::{Bucket, FILL_PERCENT_DEFAULT};
+use crate::checksum::{self, Link, PageSum};
 use crate::error::{Damage, Error};
-use crate::freelist::{Allocator, Run};
+use crate::freelist::Allocator;
 use crate::key::Key;
 use crate::node::{Child, Entry, Node};
 use crate::page::{BUCKET_HEADER_BYTES, ELEMENT_BUCKET, Page};
 use crate::page_writer::PageWriter;
 use crate::pages::{DEPTH_MAX, Pages};
-use crate::tree::{Root, RootEntry, Tree};
+use crate::tree::{Replaced, Root, RootEntry, Tree};
 
 /// A branch with this many changed children, as in a compaction, reads them ahead.
 const READ_AHEAD_CHILDREN_MIN: usize = 8;
@@ -66,7 +67,7 @@ pub(crate) struct Rewrite<'a, 'w> {
     pub(crate) allocator: Allocator<'w>,
     pub(crate) writer: PageWriter<'w>,
     /// Pages that are not part of the new tree.
-    pub(crate) freed: Vec<Run>,
+    pub(crate) freed: Vec<Replaced>,
     /// Pages that were written, without their overflow pages.
     pub(crate) written: Vec<u64>,
     fill_percent: usize,
@@ -95,16 +96,14 @@ impl<'a, 'w> Rewrite<'a, 'w> {
         &mut self,
         base: &'a Tree,
         batch: &[BucketChanges<'_>],
-    ) -> Result<u64, Error> {
+    ) -> Result<Link, Error> {
         let mut entries = base.entries.clone();
         let known = Bucket::ALL.iter().map(|bucket| bucket.name());
         for name in known.chain(batch.iter().map(|bucket| bucket.name)) {
             if let Err(at) = entries.binary_search_by(|entry| entry.name.as_ref().cmp(name)) {
                 let value = Bytes::from(inline_value(0, &Node::Leaf(Vec::new()), &[]));
-                entries.insert(
-                    at,
-                    RootEntry { name: Bytes::copy_from_slice(name), flags: ELEMENT_BUCKET, value },
-                );
+                let name = Bytes::copy_from_slice(name);
+                entries.insert(at, RootEntry { name, flags: ELEMENT_BUCKET, value, sum: None });
             }
         }
         for bucket in batch {
@@ -118,7 +117,7 @@ impl<'a, 'w> Rewrite<'a, 'w> {
             // The page must live as long as the old tree, so an inline one is copied; it has at
             // most a quarter of a page.
             let page = match root {
-                Root::Page(id) => self.take(id)?,
+                Root::Page(link) => self.take(link)?,
                 Root::Inline(bytes) => {
                     Page::parse_inline(Cow::Owned(bytes.to_vec()), base.meta.root)
                         .map_err(|damage| self.pages.explain(damage))?
@@ -126,13 +125,20 @@ impl<'a, 'w> Rewrite<'a, 'w> {
             };
             self.fill_percent = bucket.fill_percent;
             let node = self.apply(page, &bucket.changes, 0)?.node;
-            entry.value = Bytes::from(self.bucket_value(node, sequence)?);
+            let (value, sum) = self.bucket_value(node, sequence)?;
+            entry.value = value.into();
+            entry.sum = sum;
         }
         self.freed.extend(&base.root_pages);
         self.fill_percent = FILL_PERCENT_DEFAULT;
         let root = entries
             .iter()
-            .map(|entry| Entry::New { flags: entry.flags, key: &entry.name, value: &entry.value })
+            .map(|entry| Entry::New {
+                flags: entry.flags,
+                key: &entry.name,
+                value: &entry.value,
+                child_sum: entry.sum,
+            })
             .collect();
         let page = self.write_root(Node::Leaf(root))?;
         self.writer.flush()?;
@@ -140,8 +146,13 @@ impl<'a, 'w> Rewrite<'a, 'w> {
     }
 
     /// Returns the value of a bucket: its header and, if the bucket is small, its contents (bbolt's
-    /// rule: a single leaf of at most a quarter of a page, without nested buckets).
-    fn bucket_value(&mut self, node: Node<'_>, sequence: u64) -> Result<Vec<u8>, Error> {
+    /// rule: a single leaf of at most a quarter of a page, without nested buckets). Also returns
+    /// the checksum of its root page.
+    fn bucket_value(
+        &mut self,
+        node: Node<'_>,
+        sequence: u64,
+    ) -> Result<(Vec<u8>, Option<PageSum>), Error> {
         let inline = match &node {
             Node::Leaf(entries) => {
                 node.bytes() <= self.pages.page_size / 4
@@ -151,23 +162,23 @@ impl<'a, 'w> Rewrite<'a, 'w> {
         };
         if inline {
             let leaf = if node.is_empty() { Node::Leaf(Vec::new()) } else { node };
-            return Ok(inline_value(sequence, &leaf, &self.old));
+            return Ok((inline_value(sequence, &leaf, &self.old), None));
         }
         let root = self.write_root(node)?;
-        let mut value = root.to_le_bytes().to_vec();
+        let mut value = root.id.to_le_bytes().to_vec();
         value.extend_from_slice(&sequence.to_le_bytes());
-        Ok(value)
+        Ok((value, root.sum))
     }
 
     /// Writes a node that is not empty, and adds branches above it until there is a single root
     /// page.
-    fn write_root(&mut self, mut node: Node<'_>) -> Result<u64, Error> {
+    fn write_root(&mut self, mut node: Node<'_>) -> Result<Link, Error> {
         loop {
             // A branch with a single child is not needed.
             if let Node::Branch(children) = &node
                 && let [only] = &children[..]
             {
-                return Ok(only.page);
+                return Ok(only.link);
             }
             let mut above = Vec::new();
             self.write(&node, &mut above)?;
@@ -176,10 +187,9 @@ impl<'a, 'w> Rewrite<'a, 'w> {
     }
 
     /// Reads a page of the old tree and marks it as freed, because the new tree replaces it.
-    fn take(&mut self, id: u64) -> Result<Page<'a>, Error> {
-        let (page, overflow) =
-            self.pages.page_and_overflow(id).map_err(|damage| self.pages.explain(damage))?;
-        self.freed.push(Run { start: id, len: 1 + overflow });
+    fn take(&mut self, link: Link) -> Result<Page<'a>, Error> {
+        let page = self.pages.page(link).map_err(|damage| self.pages.explain(damage))?;
+        self.freed.push(Replaced::of(&page));
         Ok(page)
     }
 
@@ -212,7 +222,12 @@ impl<'a, 'w> Rewrite<'a, 'w> {
         let mut shrunk = false;
         let mut changes = changes.iter().peekable();
         let new = |change: &Change<'b>| {
-            change.value.map(|value| Entry::New { flags: 0, key: change.key, value })
+            change.value.map(|value| Entry::New {
+                flags: 0,
+                key: change.key,
+                value,
+                child_sum: None,
+            })
         };
         for index in 0..page.count() {
             let element = page.leaf_element(index)?;
@@ -240,6 +255,7 @@ impl<'a, 'w> Rewrite<'a, 'w> {
                     start,
                     key: key as u32,
                     value: value as u32,
+                    child_sum: element.is_bucket().then(|| page.child_sum(index)).flatten(),
                 });
             }
         }
@@ -296,7 +312,8 @@ impl<'a, 'w> Rewrite<'a, 'w> {
                 if let Some(held) = held.take() {
                     self.write(&held.node, &mut out)?;
                 }
-                out.push(Child { key: Key::new(key), page: id });
+                let link = Link { id, sum: page.child_sum(index) };
+                out.push(Child { key: Key::new(key), link });
                 untouched = true;
                 continue;
             }
@@ -323,7 +340,7 @@ impl<'a, 'w> Rewrite<'a, 'w> {
                 && untouched
                 && let Some(before) = out.pop()
             {
-                let neighbour = self.take(before.page)?;
+                let neighbour = self.take(before.link)?;
                 let neighbour = self.apply(neighbour, &[], depth + 1)?;
                 last = self.join(neighbour, last)?;
             }
@@ -352,7 +369,7 @@ impl<'a, 'w> Rewrite<'a, 'w> {
                 format!("its last key is not below the next one in branch page {}", page.id());
             return Err(explain(Damage::new(child.id(), what)));
         }
-        let child = self.take(child.id())?;
+        self.freed.push(Replaced::of(&child));
         self.apply(child, changes, depth + 1)
     }
 
@@ -366,9 +383,10 @@ impl<'a, 'w> Rewrite<'a, 'w> {
             (Node::Branch(left), Node::Branch(right)) => left.extend(right),
             _ => {
                 let what = "the leaves below a branch are at different depths";
-                return Err(self
-                    .pages
-                    .explain(Damage::new(self.freed.last().map_or(0, |run| run.start), what)));
+                return Err(self.pages.explain(Damage::new(
+                    self.freed.last().map_or(0, |freed| freed.run.start),
+                    what,
+                )));
             }
         }
         left.shrunk |= right.shrunk;
@@ -382,17 +400,20 @@ impl<'a, 'w> Rewrite<'a, 'w> {
             let count = node.range_bytes(&range).div_ceil(page_size) as u64;
             let run = self.allocator.take(count);
             let old = &self.old;
-            self.writer
-                .page(run, |page| node.write(&range, run.start, (count - 1) as u32, old, page))?;
+            let sum = self.writer.page(run, |page| {
+                node.write(&range, run.start, (count - 1) as u32, old, page);
+                checksum::write_trailer(page, run.start, |at| node.child_sum(range.start + at))
+            })?;
             self.written.push(run.start);
             let key = Key::new(node.key(range.start, old));
             if above.last().is_some_and(|last| last.key >= key) {
                 let what = format!("key {key:?} is out of order between two pages below a branch");
-                return Err(self
-                    .pages
-                    .explain(Damage::new(self.freed.last().map_or(0, |run| run.start), what)));
+                return Err(self.pages.explain(Damage::new(
+                    self.freed.last().map_or(0, |freed| freed.run.start),
+                    what,
+                )));
             }
-            above.push(Child { key, page: run.start });
+            above.push(Child { key, link: Link { id: run.start, sum: Some(sum) } });
         }
         Ok(())
     }

@@ -8,9 +8,6 @@ use crate::pages::{DEPTH_MAX, Pages};
 /// that is not in memory would be read with one request to the disk for each page.
 const SCAN_LEAVES_MIN: usize = 3;
 
-/// See [`Cursor::reading_values`].
-const LARGE_LEAF_BYTES: usize = 32 << 10;
-
 /// Points to an element, or to the end. The keys must be ascending: so if damaged pages form a
 /// cycle, the cursor returns an error instead of looping.
 #[derive(Debug)]
@@ -20,12 +17,11 @@ pub(crate) struct Cursor<'a> {
     stack: Vec<(Page<'a>, usize)>,
     saw_nested: bool,
     leaves_left: usize,
-    reads_values: bool,
 }
 
 impl<'a> Cursor<'a> {
     pub(crate) fn empty(pages: &'a Pages) -> Cursor<'a> {
-        Cursor { pages, stack: Vec::new(), saw_nested: false, leaves_left: 0, reads_values: false }
+        Cursor { pages, stack: Vec::new(), saw_nested: false, leaves_left: 0 }
     }
 
     /// Moves to the first element whose key is not below `from`.
@@ -34,13 +30,8 @@ impl<'a> Cursor<'a> {
         root: Page<'a>,
         from: &[u8],
     ) -> Result<Cursor<'a>, Damage> {
-        let mut cursor = Cursor {
-            pages,
-            stack: Vec::with_capacity(6),
-            saw_nested: false,
-            leaves_left: 0,
-            reads_values: false,
-        };
+        let mut cursor =
+            Cursor { pages, stack: Vec::with_capacity(6), saw_nested: false, leaves_left: 0 };
         let mut page = root;
         loop {
             if page.is_leaf() {
@@ -57,12 +48,6 @@ impl<'a> Cursor<'a> {
         Ok(cursor)
     }
 
-    /// For a caller that reads all bytes of the values: each further large leaf is read ahead.
-    pub(crate) fn reading_values(mut self) -> Cursor<'a> {
-        self.reads_values = true;
-        self
-    }
-
     /// Returns the current element, or `None` at the end. Nested buckets are skipped; etcd has
     /// none.
     pub(crate) fn peek(&self) -> Result<Option<LeafElement<'_>>, Damage> {
@@ -75,6 +60,11 @@ impl<'a> Cursor<'a> {
     /// The page of the current element.
     pub(crate) fn leaf(&self) -> Option<u64> {
         self.stack.last().map(|(page, _)| page.id())
+    }
+
+    /// Whether the page of the current element and all above it are covered by checksums.
+    pub(crate) fn is_covered(&self) -> bool {
+        self.stack.iter().all(|(page, _)| page.is_covered)
     }
 
     /// Whether a nested bucket was skipped.
@@ -157,10 +147,6 @@ impl<'a> Cursor<'a> {
                         page.id(),
                         format!("its first key is not above the last key of page {}", left.id()),
                     ));
-                }
-                if self.reads_values && page.len_bytes() >= LARGE_LEAF_BYTES {
-                    let start = page.id() * self.pages.page_size as u64;
-                    self.pages.read_bytes_ahead(start..start + page.len_bytes() as u64);
                 }
                 self.stack.push((page, 0));
                 return Ok(());

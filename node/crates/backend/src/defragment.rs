@@ -266,8 +266,7 @@ impl Copy {
         let (root, sequence) = tree.entries[at].bucket(tree.meta.root).map_err(explain)?;
         let mut cursor = tree
             .cursor(Some(&root), last.as_ref().map_or(&[], |last| last.as_ref()))
-            .map_err(explain)?
-            .reading_values();
+            .map_err(explain)?;
         let mut copied: Vec<(Key, Bytes)> = Vec::new();
         let step_bytes = std::mem::replace(&mut self.step_bytes, STEP_BYTES.size());
         let mut bytes = 0;

@@ -26,9 +26,7 @@ pub enum Error {
         what: String,
     },
     /// Both meta pages are invalid.
-    #[error(
-        "database {path} has no valid meta page: page 0: {first}; page 1: {second}; restore this member from a snapshot, or remove it from the cluster and add it again"
-    )]
+    #[error("database {path} has no valid meta page: page 0: {first}; page 1: {second}")]
     BadMeta {
         path: PathBuf,
         /// The problem with meta page 0.
@@ -37,13 +35,11 @@ pub enum Error {
         second: String,
     },
     /// The file is shorter than its meta page requires.
-    #[error(
-        "database {path} is truncated: it has {len} bytes, its meta page requires {needed}; restore this member from a snapshot, or remove it from the cluster and add it again"
-    )]
+    #[error("database {path} is truncated: it has {len} bytes, its meta page requires {needed}")]
     Truncated { path: PathBuf, len: u64, needed: u64 },
     /// A page with invalid content. Its byte offset is `page` times `page_size`.
     #[error(
-        "database {file} is damaged: page {page} (offset {}): {what}; restore this member from a snapshot, or remove it from the cluster and add it again",
+        "database {file} is damaged: page {page} (offset {}): {what}",
         page.saturating_mul(*.page_size)
     )]
     DamagedPage {
@@ -88,6 +84,13 @@ impl Error {
     /// Whether a later attempt can succeed without repairing the file.
     pub fn can_be_retried(&self) -> bool {
         matches!(self, Error::Full { .. } | Error::Locked { .. })
+    }
+
+    /// Whether it proves that the content of the file is wrong. An error of the disk does not: the
+    /// file may be intact, and another one would be on the same disk.
+    pub fn is_damage(&self) -> bool {
+        use Error::{BadMeta, DamagedPage, NotBolt, Truncated};
+        matches!(self, NotBolt { .. } | BadMeta { .. } | Truncated { .. } | DamagedPage { .. })
     }
 
     pub(crate) fn io(path: &Path, action: &'static str, source: io::Error) -> Error {

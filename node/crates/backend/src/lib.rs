@@ -23,9 +23,10 @@
 //!   page is reused as soon as no tree in use contains it.
 //! - A batch always ends with an entry of the log ([`Writer::end_entry`]); the entry's index and
 //!   term are committed in the same transaction as its changes.
-//! - bbolt's pages have no checksum. Every page is checked when it is read (number, type, counts,
-//!   offsets, order of keys), and all pages once at or after open. A flipped bit in a value is only found by
-//!   the corruption check between members.
+//! - Every page and every record has a checksum, in bytes that bbolt does not use. Reads, commits and
+//!   snapshots use only bytes that match theirs. Pages that bbolt wrote have none until
+//!   [`Committer::cover_step`] has rewritten them, so the structure of every page is checked too
+//!   (number, type, counts, offsets, order of keys).
 //! - Like etcd, Quorate does not store the freelist in the file (`NoFreelistSync`): open scans the
 //!   trees to find the free pages.
 //!
@@ -40,15 +41,18 @@
 //! below the high water mark is a branch, a leaf, an overflow of one of them, the freelist, or
 //! free. All numbers are little-endian, except for those in etcd's keys and values.
 //!
-//! The modules specify the rest: `page`, `meta` and `bucket` the bytes, `store` and `open` the
-//! order of writes and syncs, and `snapshot` a copy. `docs/internals/member-files.md` has the
+//! The modules specify the rest: `page`, `meta`, `bucket` and `checksum` the bytes, `store` and
+//! `open` the order of writes and syncs, and `snapshot` a copy. `docs/internals/member-files.md` has the
 //! assumptions about the disk.
 #![forbid(unsafe_code)]
 
 mod arrival;
 mod bucket;
+mod check;
+mod checksum;
 mod commit_record;
 mod committer;
+mod coverage;
 mod cow;
 mod cursor;
 mod defragment;
@@ -81,7 +85,9 @@ use platform::Disk;
 
 pub use arrival::{Arrival, Leaves, TakeElement};
 pub use bucket::Bucket;
+pub use check::{DamagedPage, Place, Report, check_file};
 pub use committer::Committer;
+pub use coverage::CoverStep;
 pub use defragment::Defragmented;
 pub use error::Error;
 pub use lineage::{Lineage, RecordedLineage};

@@ -6,6 +6,9 @@
 //! ```
 //! The checksum is FNV-1a (64 bits) over bytes 16..72 of the page.
 //!
+//! Quorate adds the tag `qck1` at byte 80, and the checksum of the root page at byte 84. bbolt writes
+//! zeros there.
+//!
 //! `root` and `seq` are those of the root bucket; `flags` and `seq` are 0. The high water mark is
 //! one above the highest page ever used. A database with a `txid` of 2^63 or more is rejected as
 //! damaged.
@@ -14,6 +17,7 @@
 //! other one if its magic, version, checksum or fields are invalid. If page 0 is invalid, page 1 is
 //! searched for with each page size.
 
+use crate::checksum::{Link, PageSum, TAG};
 use crate::page::{FLAG_META, PAGE_HEADER_BYTES, PageHeader, read_u32, read_u64};
 
 /// bolt's magic number.
@@ -24,8 +28,10 @@ pub(crate) const VERSION: u32 = 2;
 pub(crate) const NO_FREELIST: u64 = u64::MAX;
 /// Number of bytes covered by the checksum.
 const CHECKSUMMED_BYTES: usize = 56;
-/// Bytes of a page that a meta page uses.
-pub(crate) const META_BYTES: usize = PAGE_HEADER_BYTES + CHECKSUMMED_BYTES + 8;
+/// Bytes of a meta page that bbolt uses.
+const BOLT_BYTES: usize = PAGE_HEADER_BYTES + CHECKSUMMED_BYTES + 8;
+/// The same with the checksum of the root page.
+pub(crate) const META_BYTES: usize = BOLT_BYTES + 8;
 
 /// Smallest supported page size; bbolt does not search for smaller ones either.
 pub(crate) const PAGE_BYTES_MIN: usize = 1 << 10;
@@ -38,6 +44,7 @@ pub(crate) struct Meta {
     pub(crate) page_size: u32,
     pub(crate) flags: u32,
     pub(crate) root: u64,
+    pub(crate) root_sum: Option<PageSum>,
     pub(crate) sequence: u64,
     pub(crate) freelist: u64,
     /// One above the highest page ever used.
@@ -91,6 +98,9 @@ impl Meta {
             page_size: u32_at(8),
             flags: u32_at(12),
             root: u64_at(16),
+            root_sum: read_u32(page, BOLT_BYTES + TAG.len())
+                .filter(|_| page[BOLT_BYTES..].starts_with(TAG))
+                .and_then(PageSum::new),
             sequence: u64_at(24),
             freelist: u64_at(32),
             high_water: u64_at(40),
@@ -128,6 +138,10 @@ impl Meta {
         Ok(())
     }
 
+    pub(crate) fn root_link(&self) -> Link {
+        Link { id: self.root, sum: self.root_sum }
+    }
+
     /// The page to which this meta is written.
     pub(crate) fn page(&self) -> u64 {
         self.txid % 2
@@ -148,6 +162,10 @@ impl Meta {
         }
         let sum = fnv1a(&body[..CHECKSUMMED_BYTES]);
         body[CHECKSUMMED_BYTES..CHECKSUMMED_BYTES + 8].copy_from_slice(&sum.to_le_bytes());
+        if let Some(root_sum) = self.root_sum {
+            let added = [*TAG, root_sum.get().to_le_bytes()];
+            page[BOLT_BYTES..META_BYTES].copy_from_slice(added.as_flattened());
+        }
     }
 }
 

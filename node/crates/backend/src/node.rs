@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use crate::checksum::{Link, PageSum, trailer_bytes};
 use crate::key::Key;
 use crate::page::{ELEMENT_BYTES, FLAG_BRANCH, FLAG_LEAF, PAGE_HEADER_BYTES, PageHeader};
 
@@ -27,11 +28,14 @@ pub(crate) enum Entry<'b> {
         start: usize,
         key: u32,
         value: u32,
+        /// For a bucket, that of its root page.
+        child_sum: Option<PageSum>,
     },
     New {
         flags: u32,
         key: &'b [u8],
         value: &'b [u8],
+        child_sum: Option<PageSum>,
     },
 }
 
@@ -79,7 +83,7 @@ impl<'b> Entry<'b> {
 #[derive(Debug, Clone)]
 pub(crate) struct Child {
     pub(crate) key: Key,
-    pub(crate) page: u64,
+    pub(crate) link: Link,
 }
 
 impl Child {
@@ -140,8 +144,21 @@ impl Node<'_> {
         }
     }
 
+    /// The checksum of the page that a child or a bucket refers to.
+    pub(crate) fn child_sum(&self, index: usize) -> Option<PageSum> {
+        match self {
+            Node::Leaf(entries) => {
+                let (Entry::Old { child_sum, .. } | Entry::New { child_sum, .. }) = entries[index];
+                child_sum
+            }
+            Node::Branch(children) => children[index].link.sum,
+        }
+    }
+
+    /// The size of a page with these entries, including its trailer.
     pub(crate) fn range_bytes(&self, range: &Range<usize>) -> usize {
         PAGE_HEADER_BYTES
+            + trailer_bytes(range.len())
             + match self {
                 Node::Leaf(entries) => {
                     entries[range.clone()].iter().map(Entry::bytes).sum::<usize>()
@@ -189,7 +206,7 @@ impl Node<'_> {
                     let key = child.key.as_ref();
                     word(page, at, (data - at) as u32);
                     word(page, at + 4, key.len() as u32);
-                    page[at + 8..at + 16].copy_from_slice(&child.page.to_le_bytes());
+                    page[at + 8..at + 16].copy_from_slice(&child.link.id.to_le_bytes());
                     page[data..data + key.len()].copy_from_slice(key);
                     data += key.len();
                     at += ELEMENT_BYTES;
@@ -214,10 +231,12 @@ fn split<T>(
     if entries.is_empty() {
         return Vec::new();
     }
-    if total <= page_size && entries.len() <= ELEMENTS_MAX {
+    if total + trailer_bytes(entries.len()) <= page_size && entries.len() <= ELEMENTS_MAX {
         return vec![Range { start: 0, end: entries.len() }];
     }
     let threshold = page_size * fill_percent / 100;
+    // The trailer takes the room that the fill percent leaves, so it rarely makes a file larger.
+    let bytes_max = |count| threshold.min(page_size.saturating_sub(trailer_bytes(count)));
     let large = LARGE_ENTRY_PAGES * page_size;
     let mut ranges = Vec::with_capacity(total / threshold + 1);
     let mut start = 0;
@@ -228,7 +247,7 @@ fn split<T>(
         let left = entries.len() - index;
         // Like bbolt, at least two keys per leaf even if they need overflow pages: this wastes less
         // space.
-        let full = here >= 2 && filled + entry_bytes > threshold || here >= ELEMENTS_MAX;
+        let full = here >= 2 && filled + entry_bytes > bytes_max(here + 1) || here >= ELEMENTS_MAX;
         let apart = leaf && (filled >= large || entry_bytes >= large);
         if here >= keys_min && left >= keys_min && (full || apart) {
             ranges.push(start..index);

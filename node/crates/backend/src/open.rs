@@ -17,15 +17,15 @@ use platform::{Disk, DiskFile, OpenMode};
 use crate::Options;
 use crate::arrival::Leaves;
 use crate::bucket::Bucket;
+use crate::checksum::{self, PageSum};
 use crate::error::Error;
-use crate::freelist::PageSet;
 use crate::meta::{BadMeta, MAGIC, META_BYTES, Meta, NO_FREELIST, PAGE_BYTES_MAX, PAGE_BYTES_MIN};
 use crate::page::{ELEMENT_BUCKET, ELEMENT_BYTES, FLAG_LEAF, PAGE_HEADER_BYTES, PageHeader};
 use crate::pages::Pages;
 use crate::passing::Passing;
 use crate::store::{Store, StoreOptions, directory_of, map};
 use crate::tree::Tree;
-use crate::walk::{free_pages, freelist_run};
+use crate::walk::{Found, free_pages, freelist_run};
 
 /// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
@@ -67,43 +67,17 @@ impl Store {
         options: StoreOptions,
         defer_check_bytes: u64,
     ) -> Result<(Store, Arc<Tree>), Error> {
-        let meta = read_meta(path, &*file)?;
-        // Not a check of one meta page: falling back to the other one would drop a commit.
-        if meta.txid > TXID_MAX {
-            return Err(Error::DamagedPage {
-                file: path.to_path_buf(),
-                page: meta.page(),
-                page_size: meta.page_size.into(),
-                what: format!("transaction ID {}, expected at most {TXID_MAX}", meta.txid),
-            });
-        }
-        let page_size = meta.page_size as usize;
-        let needed = meta.high_water * page_size as u64;
-        let len = file.len().map_err(|source| Error::io(path, "get the size of", source))?;
-        if len < needed {
-            return Err(Error::Truncated { path: path.to_path_buf(), len, needed });
-        }
-        let mapping = map(path, &*file, needed, options.map_bytes)?;
-        let path = Arc::new(path.to_path_buf());
-        let pages = Pages {
-            path,
-            file,
-            mapping,
-            passing: Arc::new(Passing::new(options.memory_bytes)),
-            damage: Arc::default(),
-            page_size,
-            high_water: meta.high_water,
-        };
+        let (pages, meta) = map_pages(path, file, &options)?;
         let explain = |damage| pages.explain(damage);
         let freelist = freelist_run(&pages, &meta).map_err(explain)?;
-        let is_deferred = needed >= defer_check_bytes;
-        let free = if is_deferred {
-            PageSet::default()
+        let is_deferred = pages.bytes() >= defer_check_bytes;
+        let found = if is_deferred {
+            Found::default()
         } else {
             free_pages(&pages, &meta, &Leaves::default(), &AtomicU64::new(0)).map_err(explain)?
         };
         let tree = Arc::new(Tree::load(pages.clone(), meta)?);
-        let mut store = Store::new(disk, &pages, options, free, freelist)?;
+        let mut store = Store::new(disk, &pages, options, found, freelist)?;
         store.record.announce(&tree, &tree, store.free_count());
         store.unchecked = is_deferred.then(|| Arc::clone(&tree));
         Ok((store, tree))
@@ -136,6 +110,43 @@ impl Store {
         let (store, tree) = Store::open_locked(disk, &temporary, file, options, u64::MAX)?;
         Ok((temporary, store, tree))
     }
+}
+
+/// Maps the last commit of a file.
+pub(crate) fn map_pages(
+    path: &Path,
+    file: Arc<dyn DiskFile>,
+    options: &StoreOptions,
+) -> Result<(Pages, Meta), Error> {
+    let meta = read_meta(path, &*file)?;
+    // Not a check of one meta page: falling back to the other one would drop a commit.
+    if meta.txid > TXID_MAX {
+        return Err(Error::DamagedPage {
+            file: path.to_path_buf(),
+            page: meta.page(),
+            page_size: meta.page_size.into(),
+            what: format!("transaction ID {}, expected at most {TXID_MAX}", meta.txid),
+        });
+    }
+    let page_size = meta.page_size as usize;
+    let needed = meta.high_water * page_size as u64;
+    let len = file.len().map_err(|source| Error::io(path, "get the size of", source))?;
+    if len < needed {
+        return Err(Error::Truncated { path: path.to_path_buf(), len, needed });
+    }
+    let mapping = map(path, &*file, needed, options.map_bytes)?;
+    let path = Arc::new(path.to_path_buf());
+    let pages = Pages {
+        path,
+        file,
+        mapping,
+        passing: Arc::new(Passing::new(options.memory_bytes)),
+        damage: Arc::default(),
+        prechecked: None,
+        page_size,
+        high_water: meta.high_water,
+    };
+    Ok((pages, meta))
 }
 
 /// `db.tmp.<n>`, the name that etcd uses; it removes such files at start.
@@ -177,7 +188,7 @@ fn is_uninitialized(file: &dyn DiskFile) -> std::io::Result<bool> {
     file.read_exact_at(&mut content, 0)?;
     let is_uninitialized = page_sizes().any(|size| {
         let (metas, root) = content.split_at((2 * size).min(content.len()));
-        let expected = new_root(size);
+        let (expected, _) = new_root(size);
         // After a power failure, any of its sectors may be missing.
         let sectors = root.chunks(SECTOR_BYTES).zip(expected.chunks(SECTOR_BYTES));
         root.len() <= size
@@ -198,7 +209,8 @@ fn initialize(file: &dyn DiskFile, path: &Path, page_size: usize) -> Result<(), 
         return Err(Error::Unsupported { path: path.to_path_buf(), what });
     }
     let io = |source| Error::io(path, "create", source);
-    file.write_all_at(&new_root(page_size), 2 * page_size as u64).map_err(io)?;
+    let (root, root_sum) = new_root(page_size);
+    file.write_all_at(&root, 2 * page_size as u64).map_err(io)?;
     file.sync_data().map_err(io)?;
     let mut metas = vec![0; 2 * page_size];
     for txid in 0..2 {
@@ -206,6 +218,7 @@ fn initialize(file: &dyn DiskFile, path: &Path, page_size: usize) -> Result<(), 
             page_size: page_size as u32,
             flags: 0,
             root: 2,
+            root_sum: Some(root_sum),
             sequence: 0,
             freelist: NO_FREELIST,
             high_water: NEW_PAGES,
@@ -218,8 +231,8 @@ fn initialize(file: &dyn DiskFile, path: &Path, page_size: usize) -> Result<(), 
     file.sync_data().map_err(io)
 }
 
-/// A leaf with etcd's ten buckets, all empty and inline.
-fn new_root(page_size: usize) -> Vec<u8> {
+/// A leaf with etcd's ten buckets, all empty and inline, and its checksum.
+fn new_root(page_size: usize) -> (Vec<u8>, PageSum) {
     let mut names = Bucket::ALL.map(Bucket::name);
     names.sort_unstable();
     let mut empty = [0; 32];
@@ -238,7 +251,8 @@ fn new_root(page_size: usize) -> Vec<u8> {
         page[data..data + empty.len()].copy_from_slice(&empty);
         data += empty.len();
     }
-    page
+    let sum = checksum::write_trailer(&mut page, 2, |_| None);
+    (page, sum)
 }
 
 fn page_sizes() -> impl Iterator<Item = usize> {

@@ -19,7 +19,9 @@
 
 use std::borrow::Cow;
 
+use crate::checksum::{Link, PageSum};
 use crate::error::Damage;
+use crate::freelist::Run;
 
 /// Bytes before the first element.
 pub(crate) const PAGE_HEADER_BYTES: usize = 16;
@@ -71,6 +73,11 @@ pub(crate) struct Page<'a> {
     id: u64,
     count: usize,
     leaf: bool,
+    overflow: u32,
+    /// The offset of the slots in the trailer, once they are verified.
+    slots: Option<usize>,
+    /// Whether the page above has confirmed its checksum.
+    pub(crate) is_covered: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -111,7 +118,8 @@ impl<'a> Page<'a> {
             ));
         }
         header.id = at;
-        Page::parse_body(bytes, header)
+        // The page that contains it has the checksum.
+        Ok(Page { is_covered: true, ..Page::parse_body(bytes, header)? })
     }
 
     fn parse_body(bytes: Cow<'a, [u8]>, header: PageHeader) -> Result<Page<'a>, Damage> {
@@ -135,7 +143,8 @@ impl<'a> Page<'a> {
         if !leaf && count == 0 {
             return Err(Damage::new(header.id, "a branch without elements"));
         }
-        Ok(Page { bytes, id: header.id, count, leaf })
+        let PageHeader { id, overflow, .. } = header;
+        Ok(Page { bytes, id, count, leaf, overflow, slots: None, is_covered: false })
     }
 
     pub(crate) fn id(&self) -> u64 {
@@ -151,8 +160,59 @@ impl<'a> Page<'a> {
     }
 
     /// With its overflow pages.
-    pub(crate) fn len_bytes(&self) -> usize {
-        self.bytes.len()
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// The page and its overflow pages.
+    pub(crate) fn run(&self) -> Run {
+        Run { start: self.id, len: 1 + u64::from(self.overflow) }
+    }
+
+    pub(crate) fn set_slots(&mut self, offset: usize) {
+        self.slots = Some(offset);
+    }
+
+    /// The slot of an element, if the page has a verified trailer.
+    pub(crate) fn slot(&self, index: usize) -> Option<u32> {
+        read_u32(&self.bytes, self.slots? + index * size_of::<u32>())
+    }
+
+    /// The checksum of the page that a child or a bucket refers to, if it is known.
+    pub(crate) fn child_sum(&self, index: usize) -> Option<PageSum> {
+        PageSum::new(self.slot(index)?)
+    }
+
+    /// The link to a child of a branch.
+    pub(crate) fn link(&self, index: usize) -> Result<Link, Damage> {
+        Ok(Link { id: self.branch_element(index)?.1, sum: self.child_sum(index) })
+    }
+
+    /// Whether an element of a leaf is a bucket.
+    pub(crate) fn is_bucket(&self, index: usize) -> bool {
+        u32_at(&self.bytes, PAGE_HEADER_BYTES + index * ELEMENT_BYTES) & ELEMENT_BUCKET != 0
+    }
+
+    /// The key of an element followed by its value; `None` for a child or a bucket.
+    pub(crate) fn record(&self, index: usize) -> Result<Option<&[u8]>, Damage> {
+        if !self.leaf || self.is_bucket(index) {
+            return Ok(None);
+        }
+        let (_, start, key, value) = self.leaf_range(index)?;
+        Ok(Some(&self.bytes[start..start + key + value]))
+    }
+
+    /// The offset after the last key or value.
+    pub(crate) fn data_end(&self) -> Result<usize, Damage> {
+        let Some(last) = self.count.checked_sub(1) else {
+            return Ok(PAGE_HEADER_BYTES);
+        };
+        if self.leaf {
+            let (_, start, key, value) = self.leaf_range(last)?;
+            return Ok(start + key + value);
+        }
+        let at = PAGE_HEADER_BYTES + last * ELEMENT_BYTES;
+        Ok(at + u32_at(&self.bytes, at) as usize + self.branch_element(last)?.0.len())
     }
 
     pub(crate) fn into_bytes(self) -> Cow<'a, [u8]> {

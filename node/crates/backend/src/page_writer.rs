@@ -39,7 +39,11 @@ impl<'w> PageWriter<'w> {
     }
 
     /// Adds a page with its overflow pages; `fill` gets it zeroed.
-    pub(crate) fn page(&mut self, run: Run, fill: impl FnOnce(&mut [u8])) -> Result<(), Error> {
+    pub(crate) fn page<T>(
+        &mut self,
+        run: Run,
+        fill: impl FnOnce(&mut [u8]) -> T,
+    ) -> Result<T, Error> {
         let at = self.buffer.len();
         if at >= WRITE_BYTES || run.start != self.start + (at / self.page_size) as u64 {
             self.flush()?;
@@ -47,8 +51,7 @@ impl<'w> PageWriter<'w> {
         }
         let at = self.buffer.len();
         self.buffer.resize(at + run.len as usize * self.page_size, 0);
-        fill(&mut self.buffer[at..]);
-        Ok(())
+        Ok(fill(&mut self.buffer[at..]))
     }
 
     pub(crate) fn flush(&mut self) -> Result<(), Error> {

@@ -2,10 +2,12 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use platform::{DiskFile, Mapping};
 
+use crate::checksum::{self, Link, PageSum};
 use crate::error::{Damage, Error};
 use crate::page::{Page, PageHeader};
 use crate::passing::Passing;
@@ -18,6 +20,15 @@ pub(crate) const DEPTH_MAX: usize = 64;
 /// overflow pages.
 const READ_AHEAD_GAP_BYTES: u64 = 64 << 10;
 
+/// The records of a leaf of this size are read ahead before they are checked.
+const LARGE_LEAF_BYTES: usize = 32 << 10;
+
+/// Pages that were checked before they were written to the file, see `arrival`.
+pub(crate) trait Prechecked: std::fmt::Debug + Send + Sync {
+    /// `None` for another page; otherwise the checksum of the page, if it has one.
+    fn sum_of(&self, id: u64) -> Option<Option<PageSum>>;
+}
+
 /// The pages below the high water mark of one transaction, read through a memory mapping.
 #[derive(Debug, Clone)]
 pub(crate) struct Pages {
@@ -27,26 +38,44 @@ pub(crate) struct Pages {
     pub(crate) mapping: Arc<dyn Mapping>,
     pub(crate) passing: Arc<Passing>,
     /// The first damage that a read of this file has found.
-    pub(crate) damage: Arc<OnceLock<String>>,
+    pub(crate) damage: Arc<Mutex<Option<String>>>,
+    pub(crate) prechecked: Option<Arc<dyn Prechecked>>,
     pub(crate) page_size: usize,
     pub(crate) high_water: u64,
 }
 
 impl Pages {
-    /// Reads a leaf or branch page.
-    pub(crate) fn page(&self, id: u64) -> Result<Page<'_>, Damage> {
-        Ok(self.page_and_overflow(id)?.0)
+    /// Reads a leaf or branch page, and verifies all of it.
+    pub(crate) fn page(&self, link: Link) -> Result<Page<'_>, Damage> {
+        let page = self.page_without_records(link)?;
+        if page.bytes().len() >= LARGE_LEAF_BYTES {
+            let start = link.id * self.page_size as u64;
+            self.read_bytes_ahead(start..start + page.bytes().len() as u64);
+        }
+        checksum::check_records(&page)?;
+        Ok(page)
     }
 
-    /// Reads a leaf or branch page, and returns the number of its overflow pages with it.
-    pub(crate) fn page_and_overflow(&self, id: u64) -> Result<(Page<'_>, u64), Damage> {
+    /// Reads a page for its place in the tree. The keys and values of its records are not verified.
+    pub(crate) fn page_without_records(&self, link: Link) -> Result<Page<'_>, Damage> {
+        let mut page = self.unchecked(link.id)?;
+        match self.prechecked.as_ref().and_then(|pages| pages.sum_of(link.id)) {
+            Some(sum) => checksum::compare_with_link(link.id, sum, link.sum)?,
+            None => _ = checksum::check_page(&mut page, link.sum)?,
+        }
+        page.is_covered = link.sum.is_some();
+        Ok(page)
+    }
+
+    /// Reads a page without its checksums. The caller must verify what it uses.
+    pub(crate) fn unchecked(&self, id: u64) -> Result<Page<'_>, Damage> {
         if !(2..self.high_water).contains(&id) {
             return Err(Damage::new(id, format!("outside 2..{}", self.high_water)));
         }
         let bytes = self.peek(id, 1)?;
         let overflow = PageHeader::read(&bytes).map_or(0, |header| u64::from(header.overflow));
         if overflow == 0 {
-            return Ok((Page::parse(bytes, id)?, 0));
+            return Page::parse(bytes, id);
         }
         if overflow >= self.high_water - id {
             return Err(Damage::new(
@@ -54,14 +83,14 @@ impl Pages {
                 format!("{overflow} overflow pages reach beyond {}", self.high_water),
             ));
         }
-        Ok((Page::parse(self.peek(id, 1 + overflow)?, id)?, overflow))
+        Page::parse(self.peek(id, 1 + overflow)?, id)
     }
 
     /// Reads the child at `index` of a branch. Its first key must be within the range given by the
     /// branch. So no page can be reached on two paths, and a cycle of pages ends in an error.
     pub(crate) fn child(&self, branch: &Page<'_>, index: usize) -> Result<Page<'_>, Damage> {
         let (lower, id) = branch.branch_element(index)?;
-        let child = self.page(id)?;
+        let child = self.page(Link { id, sum: branch.child_sum(index) })?;
         if child.count() > 0 {
             let first = child.key(0)?;
             let below_next =
@@ -120,7 +149,7 @@ impl Pages {
         if let Damage::Page { page, what } = &damage {
             let file = self.path.display();
             let offset = page.saturating_mul(self.page_size as u64);
-            self.damage.get_or_init(|| {
+            self.damage.lock().get_or_insert_with(|| {
                 format!("database {file} is damaged: page {page} (offset {offset}): {what}")
             });
         }

@@ -63,7 +63,18 @@ impl Backend {
 
     /// Describes the first damaged page that any reader or the committer has found in this file.
     pub fn damage(&self) -> Option<String> {
-        self.shared.layers().tree.pages.damage.get().cloned()
+        self.shared.layers().tree.pages.damage.lock().clone()
+    }
+
+    /// Withdraws [`Backend::damage`], after a check of the whole file has found none.
+    pub fn clear_damage(&self) {
+        *self.shared.layers().tree.pages.damage.lock() = None;
+    }
+
+    /// The size of the pages in use that no checksum covers; `None` until the check that the open
+    /// has deferred is complete.
+    pub fn uncovered_bytes(&self) -> Option<u64> {
+        *self.shared.uncovered_bytes.lock()
     }
 
     /// Returns the file, after another one has durably taken its name.
@@ -140,6 +151,7 @@ pub(crate) struct Shared {
     pub(crate) full: AtomicBool,
     size_bytes: AtomicU64,
     size_in_use_bytes: AtomicU64,
+    uncovered_bytes: Mutex<Option<u64>>,
     committed_index: AtomicU64,
     commits: AtomicU64,
 }
@@ -190,6 +202,7 @@ impl Shared {
             full: AtomicBool::new(false),
             size_bytes: AtomicU64::new(0),
             size_in_use_bytes: AtomicU64::new(0),
+            uncovered_bytes: Mutex::default(),
             committed_index: AtomicU64::new(applied.index),
             commits: AtomicU64::new(0),
         };
@@ -265,9 +278,11 @@ impl Shared {
         let (size, in_use) = store.sizes();
         self.size_bytes.store(size, Ordering::Relaxed);
         self.size_in_use_bytes.store(in_use, Ordering::Relaxed);
+        let uncovered = store.uncovered_pages().map(|pages| pages * store.page_size as u64);
+        *self.uncovered_bytes.lock() = uncovered;
     }
 
-    /// Replaces the tree by one with the same content in another file. The caller holds the lock on
+    /// Replaces the tree by one with the same content in other pages. The caller holds the lock on
     /// `handover`.
     pub(crate) fn replace_tree(&self, _handover: &mut Handover, tree: Arc<Tree>) {
         let mut layers = self.layers.write();

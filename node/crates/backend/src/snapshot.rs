@@ -2,13 +2,15 @@
 //!
 //! It consists of the pages of one transaction up to its high water mark. Both meta pages refer to
 //! that transaction: page 0 with its ID, page 1 with the ID before it. The content of free pages is
-//! undefined.
+//! undefined. Each page in use is verified before its first byte is returned.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::Applied;
-use crate::error::Error;
-use crate::page::read_u64;
+use crate::check::{self, Report};
+use crate::checksum::{self, Link};
+use crate::error::{Damage, Error};
+use crate::page::{Page, PageHeader, read_u64};
 use crate::tree::Tree;
 use crate::view::{Layers, View};
 
@@ -27,11 +29,13 @@ const WINDOW_BYTES: u64 = 256 << 10;
 #[derive(Debug)]
 pub struct Snapshot {
     tree: Arc<Tree>,
+    /// The pages in use, from the first read on.
+    links: OnceLock<Vec<Link>>,
 }
 
 impl Snapshot {
     pub(crate) fn new(tree: Arc<Tree>) -> Snapshot {
-        Snapshot { tree }
+        Snapshot { tree, links: OnceLock::new() }
     }
 
     /// Length in bytes.
@@ -54,8 +58,19 @@ impl Snapshot {
         }))
     }
 
+    /// Verifies all pages in use, and lists the damaged ones.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn check(&self) -> Result<Report, Error> {
+        check::check(&self.tree.pages, &self.tree.meta)
+    }
+
     /// Fills `buffer` with the bytes from `offset` on and returns their number; 0 at the end. Lets other
     /// threads run in between.
+    ///
+    /// # Errors
+    /// The file cannot be read, or a page that begins in these bytes is damaged.
     pub fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<usize, Error> {
         let pages = &self.tree.pages;
         let wanted = self.len().saturating_sub(offset).min(buffer.len() as u64) as usize;
@@ -70,6 +85,7 @@ impl Snapshot {
                     .read_exact_at(part, at)
                     .map_err(|source| Error::io(&pages.path, "copy a page of", source))?;
             }
+            self.verify(offset, buffer).map_err(|damage| pages.explain(damage))?;
             return Ok(wanted);
         }
         if !pages.fits_in_memory() {
@@ -80,6 +96,35 @@ impl Snapshot {
         let count = wanted.min(metas.len() - from);
         buffer[..count].copy_from_slice(&metas[from..from + count]);
         Ok(count)
+    }
+
+    /// Verifies the pages in use that begin in the bytes from `offset` on.
+    fn verify(&self, offset: u64, bytes: &[u8]) -> Result<(), Damage> {
+        let pages = &self.tree.pages;
+        let size = pages.page_size as u64;
+        let links = self.links()?;
+        let below = |offset: u64| links.partition_point(|link| link.id < offset.div_ceil(size));
+        for link in &links[below(offset)..below(offset + bytes.len() as u64)] {
+            let rest = &bytes[(link.id * size - offset) as usize..];
+            let len = PageHeader::read(rest).map(|header| (1 + u64::from(header.overflow)) * size);
+            match len.and_then(|len| rest.get(..len as usize)) {
+                Some(whole) => {
+                    let mut page = Page::parse(whole.into(), link.id)?;
+                    checksum::check_page(&mut page, link.sum)?;
+                    checksum::check_records(&page)?;
+                }
+                None => _ = pages.page(*link)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn links(&self) -> Result<&[Link], Damage> {
+        if let Some(links) = self.links.get() {
+            return Ok(links);
+        }
+        let links = self.tree.links()?;
+        Ok(self.links.get_or_init(|| links))
     }
 
     /// The kernel would read ahead by itself, but then it would be unknown which pages were in memory.

@@ -19,7 +19,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{Ordering, fence};
 use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
 use marks::mark;
 use platform::{Disk, DiskFile, Mapping};
 
@@ -33,7 +32,8 @@ use crate::meta::{Meta, NO_FREELIST};
 use crate::page_writer::PageWriter;
 use crate::pages::Pages;
 use crate::tree::Tree;
-use crate::{CONSISTENT_INDEX_KEY, Options, TERM_KEY};
+use crate::walk::Found;
+use crate::{Applied, CONSISTENT_INDEX_KEY, Options, TERM_KEY};
 
 /// Bytes that are locked in memory at a time. They may have to be read, which delays the next commit.
 const LOCK_STEP_BYTES: u64 = 32 << 20;
@@ -81,6 +81,9 @@ pub(crate) struct Store {
     pub(crate) unchecked: Option<Arc<Tree>>,
     /// The number of these pages, if a previous process has recorded it.
     pub(crate) unchecked_free: u64,
+    /// The pages without a checksum at open, and how many of them commits have replaced since.
+    uncovered_at_open: u64,
+    covered_since_open: u64,
     pub(crate) record: Arc<CommitRecord>,
 }
 
@@ -118,6 +121,8 @@ pub(crate) struct Staged {
     taken: Vec<Run>,
     freed: Vec<Freed>,
     written: Vec<u64>,
+    /// The number of freed pages that had no checksum.
+    covered: u64,
 }
 
 impl Store {
@@ -126,7 +131,7 @@ impl Store {
         disk: Arc<dyn Disk>,
         pages: &Pages,
         options: StoreOptions,
-        free: PageSet,
+        found: Found,
         freelist: Option<Run>,
     ) -> Result<Store, Error> {
         let file_bytes =
@@ -141,7 +146,7 @@ impl Store {
             mapping: Arc::clone(&pages.mapping),
             locked_bytes: 0,
             high_water: pages.high_water,
-            free,
+            free: found.free,
             trees_in_use: VecDeque::new(),
             freed: Vec::new(),
             waiting: BTreeMap::new(),
@@ -154,15 +159,29 @@ impl Store {
             directory_unsynced: false,
             unchecked: None,
             unchecked_free: 0,
+            uncovered_at_open: found.uncovered,
+            covered_since_open: 0,
             record: Arc::default(),
         })
     }
 
     /// Adds the pages that were free at open.
-    pub(crate) fn add_free(&mut self, free: &PageSet) {
+    pub(crate) fn add_free(&mut self, found: &Found) {
         self.unchecked = None;
         self.unchecked_free = 0;
-        self.free.extend(free);
+        self.free.extend(&found.free);
+        self.uncovered_at_open = found.uncovered;
+    }
+
+    /// The number of pages in the tree that no checksum covers; `None` until they are checked.
+    pub(crate) fn uncovered_pages(&self) -> Option<u64> {
+        let left = self.uncovered_at_open.saturating_sub(self.covered_since_open);
+        self.unchecked.is_none().then_some(left)
+    }
+
+    /// The size of the freed pages that readers still use.
+    pub(crate) fn held_bytes(&self) -> u64 {
+        self.pending.count() * self.page_size as u64
     }
 
     pub(crate) fn free_count(&self) -> u64 {
@@ -193,7 +212,6 @@ impl Store {
     /// Writes a batch durably. `base` is the last committed tree. After an error the state is
     /// unchanged and the caller can try again.
     pub(crate) fn commit(&mut self, base: &Arc<Tree>, batch: &Layer) -> Result<Arc<Tree>, Error> {
-        self.sync_last_commit(base)?;
         let maps = Bucket::ALL.map(|bucket| (bucket, batch.map(bucket)));
         let changes: Vec<BucketChanges<'_>> = maps
             .iter()
@@ -208,29 +226,35 @@ impl Store {
                     .collect(),
             })
             .collect();
-        let staged = self.stage(base, &changes)?;
-        // Verify the index and term by reading them back: they must equal the new values if the
-        // batch contains them, and the previous ones otherwise. If a page was damaged while the
-        // member was running, they could be wrong.
-        let previous = base.applied;
-        let found = staged.tree.applied;
-        for (key, previous, found) in [
-            (CONSISTENT_INDEX_KEY, previous.index, found.index),
-            (TERM_KEY, previous.term, found.term),
-        ] {
-            let expected = match batch.get(Bucket::Meta, key) {
-                Some(Some(expected)) => expected,
-                _ => Bytes::copy_from_slice(&previous.to_be_bytes()),
-            };
-            if expected[..] != found.to_be_bytes() {
-                let what = format!(
-                    "meta/{} reads back as {found}, expected {expected:?}",
-                    key.escape_ascii()
-                );
-                let error = staged.tree.pages.explain(Damage::new(staged.tree.meta.root, what));
-                self.free_unused(staged.taken, base.meta.high_water);
-                return Err(error);
+        let number = |key, previous| match batch.get(Bucket::Meta, key) {
+            Some(Some(value)) => {
+                value.first_chunk().map_or(previous, |bytes| u64::from_be_bytes(*bytes))
             }
+            _ => previous,
+        };
+        let applied = Applied {
+            index: number(CONSISTENT_INDEX_KEY, base.applied.index),
+            term: number(TERM_KEY, base.applied.term),
+        };
+        self.commit_changes(base, &changes, applied)
+    }
+
+    /// [`Store::commit`] for changes after which the tree must have this index and term.
+    pub(crate) fn commit_changes(
+        &mut self,
+        base: &Arc<Tree>,
+        changes: &[BucketChanges<'_>],
+        expected: Applied,
+    ) -> Result<Arc<Tree>, Error> {
+        self.sync_last_commit(base)?;
+        let staged = self.stage(base, changes)?;
+        // They can come from a page without a checksum, which was damaged while the member ran.
+        let found = staged.tree.applied;
+        if found != expected {
+            let what = format!("the bucket meta reads back as {found:?}, expected {expected:?}");
+            let error = staged.tree.pages.explain(Damage::new(staged.tree.meta.root, what));
+            self.free_unused(staged.taken, base.meta.high_water);
+            return Err(error);
         }
         if let Err(error) = self.sync() {
             mark!("commit fails at the sync of its pages");
@@ -268,9 +292,12 @@ impl Store {
         let root = rewrite.run(base, batch);
         let Rewrite { allocator, freed, written, .. } = rewrite;
         let (taken, high_water) = allocator.finish();
+        let covered = freed.iter().filter(|page| !page.is_covered).map(|page| page.run.len).sum();
+        let freed = freed.into_iter().map(|page| page.run).collect();
         let staged = root.and_then(|root| {
             let meta = Meta {
-                root,
+                root: root.id,
+                root_sum: root.sum,
                 freelist: NO_FREELIST,
                 high_water,
                 txid: base.meta.txid + 1,
@@ -287,7 +314,7 @@ impl Store {
             Ok((Arc::new(Tree::load(pages, meta)?), freed))
         });
         match staged {
-            Ok((tree, freed)) => Ok(Staged { tree, taken, freed, written }),
+            Ok((tree, freed)) => Ok(Staged { tree, taken, freed, written, covered }),
             Err(error) => {
                 self.free_unused(taken, high_water_before);
                 Err(error)
@@ -307,6 +334,7 @@ impl Store {
         self.written.extend(staged.written.into_iter().map(|page| (page, txid)));
         self.freed.extend(staged.freed);
         self.freelist = None;
+        self.covered_since_open += staged.covered;
         self.high_water = staged.tree.meta.high_water;
         self.unconfirmed_high_water = 0;
         for run in std::mem::take(&mut self.unconfirmed) {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::bucket::{BUCKETS, Bucket};
+use crate::checksum::{self, Link, PageSum};
 use crate::cursor::Cursor;
 use crate::error::{Damage, Error};
 use crate::freelist::Run;
@@ -24,9 +25,22 @@ pub(crate) struct Tree {
     /// All entries of the root bucket, sorted by name.
     pub(crate) entries: Vec<RootEntry>,
     /// The pages of the root bucket itself, which each commit replaces.
-    pub(crate) root_pages: Vec<Run>,
+    pub(crate) root_pages: Vec<Replaced>,
     roots: [Option<Root>; BUCKETS],
     pub(crate) applied: Applied,
+}
+
+/// Pages that a commit takes out of the tree.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Replaced {
+    pub(crate) run: Run,
+    pub(crate) is_covered: bool,
+}
+
+impl Replaced {
+    pub(crate) fn of(page: &Page<'_>) -> Replaced {
+        Replaced { run: page.run(), is_covered: page.is_covered }
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -34,12 +48,14 @@ pub(crate) struct RootEntry {
     pub(crate) name: Bytes,
     pub(crate) flags: u32,
     pub(crate) value: Bytes,
+    /// That of the bucket's root page.
+    pub(crate) sum: Option<PageSum>,
 }
 
 /// The root of a bucket.
 #[derive(Debug, Clone)]
 pub(crate) enum Root {
-    Page(u64),
+    Page(Link),
     /// A whole leaf, stored in the bucket's value.
     Inline(Bytes),
 }
@@ -53,17 +69,17 @@ impl RootEntry {
                 format!("root bucket: entry {} is not a bucket", self.name.escape_ascii()),
             ));
         }
-        bucket_header(&self.value, page)
+        bucket_header(&self.value, self.sum, page)
     }
 }
 
 /// Decodes the root and sequence from a bucket's value.
-pub(crate) fn bucket_header(value: &Bytes, page: u64) -> Result<(Root, u64), Damage> {
+fn bucket_header(value: &Bytes, sum: Option<PageSum>, page: u64) -> Result<(Root, u64), Damage> {
     match (read_u64(value, 0), read_u64(value, 8)) {
         (Some(0), Some(sequence)) => {
             Ok((Root::Inline(value.slice(BUCKET_HEADER_BYTES..)), sequence))
         }
-        (Some(root), Some(sequence)) => Ok((Root::Page(root), sequence)),
+        (Some(id), Some(sequence)) => Ok((Root::Page(Link { id, sum }), sequence)),
         _ => Err(Damage::new(
             page,
             format!(
@@ -91,20 +107,21 @@ impl Tree {
     fn load_inner(
         pages: &Pages,
         meta: &Meta,
-    ) -> Result<(Vec<RootEntry>, Vec<Run>, [Option<Root>; BUCKETS]), Damage> {
+    ) -> Result<(Vec<RootEntry>, Vec<Replaced>, [Option<Root>; BUCKETS]), Damage> {
         let mut entries: Vec<RootEntry> = Vec::new();
         let mut runs = Vec::new();
-        let mut todo = vec![(meta.root, 0)];
-        while let Some((id, depth)) = todo.pop() {
-            let (page, overflow) = pages.page_and_overflow(id)?;
-            runs.push(Run { start: id, len: 1 + overflow });
+        let mut todo = vec![(meta.root_link(), 0)];
+        while let Some((link, depth)) = todo.pop() {
+            let id = link.id;
+            let page = pages.page(link)?;
+            runs.push(Replaced::of(&page));
             if depth > DEPTH_MAX || runs.len() > ROOT_ENTRIES_MAX {
                 return Err(Damage::new(id, "the pages of the root bucket form a cycle"));
             }
             if !page.is_leaf() {
                 // In reverse order, because `todo` is a stack.
                 for index in (0..page.count()).rev() {
-                    todo.push((page.branch_element(index)?.1, depth + 1));
+                    todo.push((page.link(index)?, depth + 1));
                 }
                 continue;
             }
@@ -123,6 +140,7 @@ impl Tree {
                     name: Bytes::copy_from_slice(element.key),
                     flags: element.flags,
                     value: Bytes::copy_from_slice(element.value),
+                    sum: page.child_sum(index),
                 });
             }
         }
@@ -147,7 +165,7 @@ impl Tree {
     /// Reads the first page of a bucket.
     pub(crate) fn root_page<'a>(&'a self, root: &'a Root) -> Result<Page<'a>, Damage> {
         match root {
-            Root::Page(id) => self.pages.page(*id),
+            Root::Page(link) => self.pages.page(*link),
             Root::Inline(bytes) => Page::parse_inline(bytes.as_ref().into(), self.meta.root),
         }
     }
@@ -157,7 +175,33 @@ impl Tree {
         let Some(root) = self.root(bucket) else {
             return Ok(None);
         };
+        if bucket == Bucket::Key
+            && let Some(value) = self.get_revision(root, key)
+        {
+            return Ok(Some(value));
+        }
         self.get_below(root, key).map_err(|damage| self.pages.explain(damage))
+    }
+
+    /// The fast way to a record of the bucket `key`, which verifies only that record. A revision is
+    /// written once, so an intact record with this key is the right one, however it was reached.
+    /// `None` proves nothing.
+    fn get_revision(&self, root: &Root, key: &[u8]) -> Option<Bytes> {
+        let Root::Page(link) = root else {
+            return None;
+        };
+        let mut page = self.pages.unchecked(link.id).ok()?;
+        for _ in 0..DEPTH_MAX {
+            if page.is_leaf() {
+                let index = page.search(key).ok()?.ok()?;
+                let value = page.leaf_element(index).ok()?.value;
+                let is_intact = checksum::is_intact_record(&page, index);
+                return is_intact.then(|| Bytes::copy_from_slice(value));
+            }
+            let (_, child) = page.branch_element(page.child_for(key).ok()?).ok()?;
+            page = self.pages.unchecked(child).ok()?;
+        }
+        None
     }
 
     fn get_below(&self, root: &Root, key: &[u8]) -> Result<Option<Bytes>, Damage> {
@@ -183,11 +227,10 @@ impl Tree {
         let mut level = vec![(Vec::new(), *root)];
         for _ in 0..DEPTH_MAX {
             let mut below = Vec::new();
-            for (_, id) in level.iter().take_while(|_| level.len() < count) {
-                let page = self.pages.page(*id)?;
+            for (_, link) in level.iter().take_while(|_| level.len() < count) {
+                let page = self.pages.page(*link)?;
                 for index in (0..page.count()).filter(|_| !page.is_leaf()) {
-                    let (key, child) = page.branch_element(index)?;
-                    below.push((key.to_vec(), child));
+                    below.push((page.key(index)?.to_vec(), page.link(index)?));
                 }
             }
             if below.is_empty() {
@@ -196,6 +239,39 @@ impl Tree {
             level = below;
         }
         Ok(level.into_iter().map(|(key, _)| key).collect())
+    }
+
+    /// The links to the pages of all buckets, in the order of the file. It reads only the branches,
+    /// because all leaves of a bucket have the same depth.
+    pub(crate) fn links(&self) -> Result<Vec<Link>, Damage> {
+        let mut links = Vec::new();
+        let roots = self.entries.iter().map(|entry| entry.bucket(self.meta.root));
+        let mut levels = vec![vec![self.meta.root_link()]];
+        for root in roots {
+            if let (Root::Page(link), _) = root? {
+                levels.push(vec![link]);
+            }
+        }
+        while let Some(mut level) = levels.pop() {
+            level.sort_unstable();
+            let mut below = Vec::new();
+            for link in &level {
+                let page = self.pages.page_without_records(*link)?;
+                if page.is_leaf() {
+                    break;
+                }
+                for index in 0..page.count() {
+                    below.push(page.link(index)?);
+                }
+                if (links.len() + below.len()) as u64 > self.meta.high_water {
+                    return Err(Damage::new(link.id, "the pages form a cycle"));
+                }
+            }
+            links.append(&mut level);
+            levels.extend((!below.is_empty()).then_some(below));
+        }
+        links.sort_unstable();
+        Ok(links)
     }
 
     /// Returns a cursor at the first key of a bucket that is not below `from`.

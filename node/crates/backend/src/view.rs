@@ -84,18 +84,6 @@ impl View {
         self.merge(self.cursor(bucket, from)?, bucket, from, to, f)
     }
 
-    /// [`View::scan`] for a caller that reads all bytes of the values; large ones are read ahead.
-    pub fn scan_values(
-        &self,
-        bucket: Bucket,
-        from: &[u8],
-        to: Option<&[u8]>,
-        f: &mut Visit<'_>,
-    ) -> Result<(), Error> {
-        let cursor = self.cursor(bucket, from)?.reading_values();
-        self.merge(cursor, bucket, from, to, f)
-    }
-
     /// Up to `parts - 1` ascending keys that divide a bucket into parts of a similar size.
     pub fn split_keys(&self, bucket: Bucket, parts: usize) -> Result<Vec<Vec<u8>>, Error> {
         let tree = &*self.layers.tree;
@@ -114,7 +102,7 @@ impl View {
     /// copies. A bucket that does not exist is treated as empty.
     pub fn scan_named(&self, name: &[u8], f: &mut Visit<'_>) -> Result<(), Error> {
         if let Some(bucket) = Bucket::from_name(name) {
-            return self.scan_values(bucket, &[], None, f);
+            return self.scan(bucket, &[], None, f);
         }
         let tree = &*self.layers.tree;
         let Some(entry) = tree.entries.iter().find(|entry| entry.name == name) else {

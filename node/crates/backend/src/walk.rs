@@ -1,4 +1,5 @@
-//! The check of a file that is opened: finds the pages in use and checks all of them.
+//! The check of a file that is opened: finds the pages in use and checks all of them. The records
+//! in the leaves are verified when they are used.
 //!
 //! The pages of each level of the tree are read in file order and in large chunks. On a cold disk,
 //! this also fills the page cache for later reads.
@@ -8,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::arrival::Leaves;
+use crate::checksum::{self, Link};
 use crate::error::{Damage, Error};
 use crate::freelist::{PageSet, Run};
 use crate::meta::{Meta, NO_FREELIST};
@@ -29,7 +31,16 @@ pub struct PageCheck(pub(crate) Arc<Tree>);
 #[derive(Debug)]
 pub struct FreePages {
     pub(crate) tree: Arc<Tree>,
-    pub(crate) pages: PageSet,
+    pub(crate) found: Found,
+}
+
+/// What a walk has found.
+#[derive(Debug, Default)]
+pub(crate) struct Found {
+    /// The pages that are neither in the tree, nor meta pages, nor the freelist.
+    pub(crate) free: PageSet,
+    /// The number of pages in the tree that no checksum covers.
+    pub(crate) uncovered: u64,
 }
 
 impl PageCheck {
@@ -49,53 +60,54 @@ impl PageCheck {
             Some(outlined) => free_pages(&outlined.pages, &tree.meta, arrived, read_bytes),
             None => free_pages(&tree.pages, &tree.meta, &Leaves::default(), read_bytes),
         };
-        let pages = free.map_err(|damage| tree.pages.explain(damage))?;
-        Ok(FreePages { tree, pages })
+        let found = free.map_err(|damage| tree.pages.explain(damage))?;
+        Ok(FreePages { tree, found })
     }
 }
 
-/// Returns the pages that are neither in the tree, nor meta pages, nor the freelist.
+/// Visits all pages of a tree.
 pub(crate) fn free_pages(
     pages: &Pages,
     meta: &Meta,
     arrived: &Leaves,
     read_bytes: &AtomicU64,
-) -> Result<PageSet, Damage> {
+) -> Result<Found, Damage> {
     let mut used = PageSet::with_capacity(meta.high_water);
     let _ = used.insert(Run { start: 0, len: 2 });
     if let Some(run) = freelist_run(pages, meta)? {
         let _ = used.insert(run);
     }
     let mut reader = Reader { pages, arrived, buffer: Vec::new(), start: 0 };
-    let mut level = vec![meta.root];
+    let mut uncovered = 0;
+    let mut level = vec![meta.root_link()];
     // Terminates, because a second visit of the same page is an error.
     while !level.is_empty() {
         level.sort_unstable();
         // Those in memory first, so that no read from the file includes them.
         let (known, unknown): (Vec<_>, Vec<_>) =
-            level.iter().partition(|id| arrived.get(**id).is_some());
+            level.iter().partition(|link| arrived.get(link.id).is_some());
         level = [known, unknown].concat();
         let mut below = Vec::new();
         for at in 0..level.len() {
-            visit(&mut reader, &level[at..], &mut used, &mut below)?;
+            let page = reader.page(level[at], &level[at..])?;
+            visit(&page, &mut used, &mut |_, link| below.push(link))?;
+            uncovered += if level[at].sum.is_none() { page.run().len } else { 0 };
             read_bytes.store(used.count() * pages.page_size as u64, Ordering::Relaxed);
         }
         level = below;
     }
-    Ok(used.complement(2, meta.high_water))
+    Ok(Found { free: used.complement(2, meta.high_water), uncovered })
 }
 
-fn visit(
-    reader: &mut Reader<'_>,
-    ahead: &[u64],
+/// Checks the structure of a page, and passes each link in it to `below`, with its element.
+pub(crate) fn visit(
+    page: &Page<'_>,
     used: &mut PageSet,
-    below: &mut Vec<u64>,
+    below: &mut dyn FnMut(usize, Link),
 ) -> Result<(), Damage> {
-    let Some(id) = ahead.first().copied() else {
-        return Ok(());
-    };
-    let (page, overflow) = reader.page(id, ahead)?;
-    if !used.insert(Run { start: id, len: 1 + overflow }) {
+    let id = page.id();
+    if !used.insert(page.run()) {
+        let overflow = page.run().len - 1;
         return Err(Damage::new(
             id,
             format!("it, or one of its {overflow} overflow pages, is in the tree twice"),
@@ -108,7 +120,7 @@ fn visit(
             if element.is_bucket() {
                 match read_u64(element.value, 0) {
                     Some(0) => check_inline(element.value, id)?,
-                    Some(root) => below.push(root),
+                    Some(root) => below(index, Link { id: root, sum: page.child_sum(index) }),
                     None => {
                         return Err(Damage::new(
                             id,
@@ -120,7 +132,7 @@ fn visit(
             element.key
         } else {
             let (key, child) = page.branch_element(index)?;
-            below.push(child);
+            below(index, Link { id: child, sum: page.child_sum(index) });
             key
         };
         if before >= key {
@@ -183,13 +195,14 @@ struct Reader<'p> {
 }
 
 impl Reader<'_> {
-    /// Reads page `id`, the first of `ahead`, which lists the next pages in ascending order.
-    fn page(&mut self, id: u64, ahead: &[u64]) -> Result<(Page<'_>, u64), Damage> {
+    /// Reads the first page of `ahead`, which lists the next pages in ascending order.
+    fn page(&mut self, link: Link, ahead: &[Link]) -> Result<Page<'_>, Damage> {
+        let id = link.id;
         if !(2..self.pages.high_water).contains(&id) {
             return Err(Damage::new(id, format!("outside 2..{}", self.pages.high_water)));
         }
         if self.arrived.get(id).is_some() {
-            return self.pages.page_and_overflow(id);
+            return self.pages.page_without_records(link);
         }
         let size = self.pages.page_size as u64;
         let offset = id * size;
@@ -199,16 +212,18 @@ impl Reader<'_> {
         let at = (offset - self.start) as usize;
         let bytes = &self.buffer[at..at + size as usize];
         if PageHeader::read(bytes).is_some_and(|header| header.overflow > 0) {
-            // Large values are not read, only the elements before them.
-            return self.pages.page_and_overflow(id);
+            // Large values are not read, only the elements and the trailer.
+            return self.pages.page_without_records(link);
         }
-        Ok((Page::parse(Cow::Borrowed(bytes), id)?, 0))
+        let mut page = Page::parse(Cow::Borrowed(bytes), id)?;
+        checksum::check_page(&mut page, link.sum)?;
+        Ok(page)
     }
 
-    fn fill(&mut self, offset: u64, ahead: &[u64]) -> Result<(), Damage> {
+    fn fill(&mut self, offset: u64, ahead: &[Link]) -> Result<(), Damage> {
         let size = self.pages.page_size as u64;
         let mut end = offset + size;
-        for id in ahead {
+        for Link { id, .. } in ahead {
             let Some(next) = id.checked_add(1).and_then(|id| id.checked_mul(size)) else {
                 break;
             };

@@ -106,10 +106,10 @@ impl Mvcc {
         });
         let mut queue = self.compactions.lock();
         // After a snapshot, the result and its error belong to a database that is gone. Otherwise
-        // an error leaves the stage taken: nothing is deleted without a hash, and the caller stops
-        // the member.
+        // the hash begins again after an error, because nothing is deleted without one.
         if queue.epoch() == epoch {
-            queue.put_back(stage?);
+            let stage = stage.inspect_err(|_| queue.put_back(Stage::NotBegun))?;
+            queue.put_back(stage);
         }
         Ok(queue.needs_hashing())
     }

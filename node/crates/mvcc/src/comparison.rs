@@ -133,9 +133,7 @@ struct Running<'a> {
 
 impl Source for Running<'_> {
     fn scan(&self, from: &[u8], to: &[u8], visit: &mut backend::Visit<'_>) -> Result<(), Error> {
-        // This kind of scan leaves the pages that requests use in the page cache.
-        let view = self.mvcc.view();
-        Ok(view.scan_values(Bucket::Key, from, Some(to), visit)?)
+        Ok(self.mvcc.view().scan(Bucket::Key, from, Some(to), visit)?)
     }
 
     fn with_index<T>(&self, read: impl FnOnce(&Index) -> T) -> Result<T, Stop> {

@@ -4,7 +4,7 @@
 ///
 /// `Compacted` and `Future` are errors of the client: every member returns the same one for the
 /// same request at the same revision. `TooLarge` is one too, but only for reads with a meter. The
-/// others concern this member only, which must stop.
+/// others concern this member only, which must not go on as if it had read the record.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The requested revision is below the compaction.
@@ -24,7 +24,7 @@ pub enum Error {
     MalformedRecord { at: crate::Revision, what: String },
     /// The index refers to a record that is not in the backend.
     #[error(
-        "no record at revision {}.{}, which the index names: the database was edited or is damaged. At its next start the member builds the index from the database; then compare it with the others (`etcdctl endpoint hashkv --cluster`)",
+        "no record at revision {}.{}, which the index names: the database was edited or is damaged",
         at.main,
         at.sub
     )]
@@ -34,4 +34,23 @@ pub enum Error {
     MalformedMeta { name: &'static str, value: Vec<u8> },
     #[error(transparent)]
     Backend(#[from] backend::Error),
+}
+
+impl Error {
+    /// Whether it proves that the content of the database is wrong.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Error::Compacted | Error::Future | Error::TooLarge => false,
+            Error::MalformedRecordKey { .. }
+            | Error::MalformedRecord { .. }
+            | Error::MissingRecord { .. }
+            | Error::MalformedMeta { .. } => true,
+            Error::Backend(error) => error.is_damage(),
+        }
+    }
+
+    /// Whether it concerns only this member, so that the others do not get it for the same request.
+    pub(crate) fn is_local(&self) -> bool {
+        !matches!(self, Error::Compacted | Error::Future | Error::TooLarge)
+    }
 }

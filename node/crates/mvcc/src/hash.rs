@@ -204,7 +204,7 @@ impl Hashing {
 
     fn read(&self, view: &View, from: &[u8], records_max: usize) -> Result<Chunk, Error> {
         let mut chunk = Chunk::default();
-        view.scan_values(Bucket::Key, from, Some(&self.end()), &mut |key, value| {
+        view.scan(Bucket::Key, from, Some(&self.end()), &mut |key, value| {
             if chunk.records.len() == records_max || chunk.bytes.len() >= CHUNK_BYTES {
                 chunk.next = Some(key.into());
                 return ControlFlow::Break(());

@@ -358,7 +358,7 @@ impl Mvcc {
         if at < Mvcc::compact_revision(self) {
             Ok(())
         } else {
-            self.missing_record.get_or_init(|| modified);
+            self.missing_record.lock().get_or_insert(modified);
             Err(Error::MissingRecord { at: modified })
         }
     }

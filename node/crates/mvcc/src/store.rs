@@ -1,7 +1,6 @@
 //! The store as shared by all threads.
 
 use std::collections::VecDeque;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use backend::View;
@@ -25,7 +24,7 @@ pub struct Mvcc {
     pub(crate) compactions: Mutex<Queue>,
     pub(crate) hashes: Mutex<VecDeque<KeyValueHash>>,
     /// The first record that the index names and a read has not found.
-    pub(crate) missing_record: OnceLock<Revision>,
+    pub(crate) missing_record: Mutex<Option<Revision>>,
     hub: WatchHub,
     /// Total bytes of keys and values put since the start.
     pub(crate) put_bytes: AtomicU64,
@@ -45,7 +44,7 @@ impl Mvcc {
             operations: Counters::default(),
             state: RwLock::new(state),
             compactions: Mutex::new(queue),
-            missing_record: OnceLock::new(),
+            missing_record: Mutex::default(),
             hashes: Mutex::default(),
         }
     }
@@ -78,9 +77,9 @@ impl Mvcc {
     }
 
     /// The error of the first read that has not found a record. It proves that the index and the
-    /// database differ, so the member must stop, and build the index again.
+    /// database differ, so other reads may be wrong too.
     pub fn contradiction(&self) -> Option<Error> {
-        let at = *self.missing_record.get()?;
+        let at = (*self.missing_record.lock())?;
         Some(Error::MissingRecord { at })
     }
 
@@ -106,6 +105,7 @@ impl Mvcc {
         let mut state = self.state.write();
         self.compactions.lock().restart(finished, new.compacted);
         self.hashes.lock().clear();
+        *self.missing_record.lock() = None;
         let old = std::mem::replace(&mut *state, new);
         self.publish(&state);
         self.hub.rebase(state.current);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use api::mvccpb::KeyValue;
 use backend::{Backend, Bucket, Committer, Options, Writer};
+use platform::{Disk as _, OpenMode};
 use testplatform::MemDisk;
 
 use crate::{CompactStep, KeyValueHash, Mvcc, MvccWriter, RecordKey, Restored, Revision};
@@ -50,6 +51,19 @@ impl Fixture {
         let mut txn = self.mvcc_writer.txn(&mut self.writer);
         txn.put(key.to_owned().into(), value.to_owned().into(), 0).unwrap();
         txn.end().unwrap().revision
+    }
+
+    /// Puts this key and enough others for several pages, and then changes its value in the file.
+    pub(crate) fn put_damaged(&mut self, key: &str) {
+        self.put(key, "balance=100");
+        for _ in 0..10 {
+            self.put("filler", &"f".repeat(1500));
+        }
+        self.commit();
+        let bytes = platform::read_all(&*self.disk, Path::new("db"), u64::MAX).unwrap();
+        let at = bytes.windows(11).position(|seen| seen == b"balance=100").unwrap();
+        let file = self.disk.open(Path::new("db"), OpenMode::ReadWrite).unwrap();
+        file.write_all_at(b"9", at as u64 + 8).unwrap();
     }
 
     pub(crate) fn delete(&mut self, key: &str, end: &str) -> usize {

@@ -42,6 +42,8 @@ pub struct WriteTxn<'a> {
     changes: Vec<Change>,
     /// The number of records so far.
     written: i64,
+    /// Whether a record could not be read, so that the transaction cannot be completed.
+    has_failed: Cell<bool>,
     /// Not counted yet.
     operations: Cell<Operations>,
 }
@@ -114,6 +116,13 @@ impl MvccWriter {
         self.mvcc.replace(indexed.state, finished);
         Ok(indexed.restored)
     }
+
+    /// Takes the database and its index out of a store that nothing else uses, for
+    /// [`MvccWriter::replace`] of another one. `leases`: see [`Restored::leases`].
+    pub fn into_indexed(self, leases: Vec<(Bytes, i64)>) -> Option<Indexed> {
+        let state = Arc::into_inner(self.mvcc)?.state.into_inner();
+        Some(Indexed { state, restored: Restored { leases } })
+    }
 }
 
 impl<'a> Locked<'a> {
@@ -141,6 +150,7 @@ impl<'a> WriteTxn<'a> {
             writer,
             changes: Vec::new(),
             written: 0,
+            has_failed: Cell::new(false),
             operations: Cell::default(),
         }
     }
@@ -185,7 +195,7 @@ impl<'a> WriteTxn<'a> {
     pub fn delete_range(&mut self, key: &[u8], end: &[u8]) -> Result<Vec<Deleted>, Error> {
         let keys = RangeOptions { key, end, keys_only: true, ..RangeOptions::default() };
         self.operations.get_mut().deletes += 1;
-        let found = range_inside(self.state(), self.writer, self.revision(), &keys)?.kvs;
+        let found = self.read(&keys)?.kvs;
         let mut deleted = Vec::with_capacity(found.len());
         for KeyValue { key, .. } in found {
             let prior = self.tombstone(&key);
@@ -243,7 +253,9 @@ impl<'a> WriteTxn<'a> {
     fn finish(&mut self, deleted: Deletions) -> Option<Changes> {
         self.mvcc.operations.count(self.operations.take());
         let state = self.state.take()?;
-        if self.written == 0 {
+        // Half of a transaction must reach no reader and no watcher. Its changes stay in the index
+        // and in the batch, so the caller can only give up this store.
+        if self.written == 0 || self.has_failed.get() {
             return None;
         }
         let mut state = state.exclusive();
@@ -292,8 +304,19 @@ impl<'a> WriteTxn<'a> {
             return Ok(0);
         }
         let at = prior.modified;
-        let record = self.writer.get(Bucket::Key, &put_key(at).to_bytes())?;
-        Ok(RecordHead::decode(at, &record.ok_or(Error::MissingRecord { at })?)?.lease)
+        let read = || {
+            let record = self.writer.get(Bucket::Key, &put_key(at).to_bytes())?;
+            Ok(RecordHead::decode(at, &record.ok_or(Error::MissingRecord { at })?)?.lease)
+        };
+        self.note_failure(read())
+    }
+
+    fn read(&self, options: &RangeOptions<'_>) -> Result<RangeResult, Error> {
+        self.note_failure(range_inside(self.state(), self.writer, self.revision(), options))
+    }
+
+    fn note_failure<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
+        result.inspect_err(|error| self.has_failed.update(|failed| failed || error.is_local()))
     }
 }
 
@@ -301,7 +324,7 @@ impl ReadView for WriteTxn<'_> {
     /// Reads include the changes of the transaction.
     fn range(&self, options: &RangeOptions<'_>) -> Result<RangeResult, Error> {
         self.count_range();
-        range_inside(self.state(), self.writer, self.revision(), options)
+        self.read(options)
     }
 
     /// Reads only the index.
@@ -330,8 +353,6 @@ impl ReadView for WriteTxn<'_> {
 }
 
 impl Drop for WriteTxn<'_> {
-    /// A transaction that is abandoned (the disk failed, the member stops) still leaves index,
-    /// records and revision consistent.
     fn drop(&mut self) {
         self.finish(Deletions::default());
     }

@@ -160,8 +160,6 @@ fn damaged_files_cause_errors_but_never_a_panic() {
     );
 }
 
-/// The committer verifies index and term. If a damaged page has other values, the commit must fail,
-/// although the page has no checksum.
 #[test]
 fn a_consistent_index_that_was_damaged_while_running_fails_the_commit() {
     const NAME: &[u8] = b"consistent_index";
@@ -187,7 +185,7 @@ fn a_consistent_index_that_was_damaged_while_running_fails_the_commit() {
     store.writer.put(Bucket::Meta, b"another", Bytes::from_static(b"value"));
     store.writer.end_local();
     let error = store.committer.commit().unwrap_err();
-    assert!(error.to_string().contains("meta/consistent_index reads back as "), "{error}");
+    assert!(error.to_string().contains("the checksum of record"), "{error}");
     assert_eq!(store.backend.committed_index(), index);
     let error = store.committer.defragment().unwrap_err();
     assert!(error.to_string().contains("is damaged"), "{error}");

@@ -3,6 +3,8 @@
 use std::fs::File;
 use std::io::Write as _;
 
+use backend::CoverStep;
+
 use super::*;
 
 /// Returns the directory with etcd's programs, built by `make tools`, or `None` if the test is
@@ -83,10 +85,17 @@ fn bbolt_and_quorate_can_read_each_others_files() {
         let index = backend.committed_index();
         let mut store = Store { backend, writer, committer, model, index };
         assert_content(&store.backend.view(), &store.model);
-        for _ in 0..5 {
+        assert!(store.backend.uncovered_bytes() > Some(0));
+        let mut is_covered = false;
+        while !is_covered {
             store.random_entry(&mut rng, true);
             store.commit();
+            is_covered = store.committer.cover_step(u64::MAX).unwrap() == CoverStep::Finished;
+            let report = store.backend.snapshot().check().unwrap();
+            assert_eq!(report.damaged_count, 0, "{report:?}");
+            assert_eq!(store.backend.uncovered_bytes(), Some(report.uncovered_bytes));
         }
+        assert_eq!(store.backend.uncovered_bytes(), Some(0));
         assert_content(&store.backend.view(), &store.model);
         drop((store.backend, store.writer, store.committer));
         assert_eq!(run(tools.join("bbolt"), &[&"check", &path]).trim(), "OK");

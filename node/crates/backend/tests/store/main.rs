@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 mod arrival;
+mod checksums;
 mod crash;
 mod damage;
 mod defragment;

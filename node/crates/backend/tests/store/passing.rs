@@ -82,7 +82,7 @@ impl Cold {
                 next += 1;
                 ControlFlow::Continue(())
             };
-            self.backend.view().scan_values(Bucket::Key, &from, Some(&end), &mut visit).unwrap();
+            self.backend.view().scan(Bucket::Key, &from, Some(&end), &mut visit).unwrap();
         }
     }
 
@@ -207,14 +207,4 @@ fn a_copy_that_the_kernel_has_evicted_is_read_before_it_is_used() {
         assert!(cold.cached_percent() > 90, "{}", cold.cached_percent());
         cold.scan();
     });
-}
-
-#[test]
-fn a_scan_of_keys_does_not_read_large_values() {
-    let Some(cold) = Cold::new(u64::MAX, MIB) else {
-        return;
-    };
-    let mut visit = |_: &[u8], _: &[u8]| ControlFlow::Continue(());
-    cold.backend.view().scan(Bucket::Key, &[], None, &mut visit).unwrap();
-    assert!(cold.cached_percent() < 10, "{}", cold.cached_percent());
 }

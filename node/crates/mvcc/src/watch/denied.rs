@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::event::Cancellation;
 use super::group::WatcherKey;
 use super::hub::{Hub, Stream, StreamKey, WatchHub, WatcherState};
 use super::permit::Permit;
@@ -22,7 +23,7 @@ impl WatchHub {
             // The order of a hash map must not decide which stream is woken first.
             denied.sort_unstable();
             for (stream, watch_id) in denied {
-                hub.cancel(stream, watch_id, true, wakes);
+                hub.cancel(stream, watch_id, Cancellation::Denied, wakes);
             }
         });
     }

@@ -36,6 +36,26 @@ pub struct Event {
     charge: Charge,
 }
 
+/// Why a watcher was cancelled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cancellation {
+    Requested,
+    /// It has lost its permission.
+    Denied,
+    /// Its next events cannot be read.
+    Damaged,
+}
+
+impl Cancellation {
+    fn reason(self) -> String {
+        match self {
+            Cancellation::Requested => String::new(),
+            Cancellation::Denied => super::permit::denial(),
+            Cancellation::Damaged => api::Error::Damaged.text().to_owned(),
+        }
+    }
+}
+
 /// The source of the previous pairs of events. The store implements it: it owns the queues, so they
 /// and their events do not refer to its type.
 pub trait PriorRecords {
@@ -148,12 +168,12 @@ pub enum Response {
         /// The text that etcd sends.
         reason: String,
     },
-    /// A watcher was cancelled at the client's request, or because it has lost its permission.
+    /// A watcher was cancelled for another cause than a compaction.
     Canceled {
         watch_id: i64,
         /// The watcher has received all its events up to this revision.
         revision: i64,
-        is_denied: bool,
+        cause: Cancellation,
     },
     /// A watcher was cancelled because its next revision has been compacted.
     Compacted { watch_id: i64, compact_revision: i64 },
@@ -282,11 +302,11 @@ impl Response {
                 cancel_reason: reason,
                 ..Default::default()
             },
-            Response::Canceled { watch_id, revision, is_denied } => pb::WatchResponse {
+            Response::Canceled { watch_id, revision, cause } => pb::WatchResponse {
                 header: header(revision),
                 watch_id,
                 canceled: true,
-                cancel_reason: if is_denied { super::permit::denial() } else { String::new() },
+                cancel_reason: cause.reason(),
                 ..Default::default()
             },
             Response::Compacted { watch_id, compact_revision } => pb::WatchResponse {

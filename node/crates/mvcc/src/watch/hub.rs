@@ -13,7 +13,7 @@ use pb::watch_create_request::FilterType;
 use super::Wake;
 use super::budget::Budget;
 use super::direct::Deferred;
-use super::event::{Change, Event, Events, Response};
+use super::event::{Cancellation, Change, Event, Events, Response};
 use super::group::{Group, Watched, WatcherKey};
 use super::permit::{Permit, denial};
 use super::queue::{Pushed, Queue};
@@ -129,7 +129,7 @@ pub(super) struct Stream {
 
 #[derive(Debug)]
 pub(super) struct Watcher {
-    stream: StreamKey,
+    pub(super) stream: StreamKey,
     queue: Arc<Queue>,
     pub(super) id: i64,
     pub(super) watched: Watched,
@@ -143,6 +143,8 @@ pub(super) struct Watcher {
     pub(super) state: WatcherState,
     /// Whether `sync_queue` contains it.
     pub(super) in_sync_queue: bool,
+    /// The sync steps that could not read its events.
+    pub(super) failed_syncs: u8,
 }
 
 /// The changes that a watcher wants, among those of its keys.
@@ -379,7 +381,7 @@ impl WatchHub {
     }
 
     pub(super) fn cancel(&self, stream: StreamKey, watch_id: i64) {
-        self.with(|hub, wakes| hub.cancel(stream, watch_id, false, wakes));
+        self.with(|hub, wakes| hub.cancel(stream, watch_id, Cancellation::Requested, wakes));
     }
 
     /// Lets the blocked watchers of a stream continue, now that its queue has space again.
@@ -513,6 +515,7 @@ impl Hub {
             quiet: true,
             state: WatcherState::Synced,
             in_sync_queue: false,
+            failed_syncs: 0,
         });
         self.answer(stream_key, Response::Created { watch_id: id, revision: self.current }, wakes);
         if synced {
@@ -532,7 +535,7 @@ impl Hub {
         &mut self,
         stream: StreamKey,
         watch_id: i64,
-        is_denied: bool,
+        cause: Cancellation,
         wakes: &mut Wakes,
     ) {
         let Some(own) = self.streams.get_mut(&stream) else {
@@ -548,7 +551,7 @@ impl Hub {
             _ => self.current.min(watcher.filter.min_revision - 1),
         };
         self.remove_watcher(found);
-        self.answer(stream, Response::Canceled { watch_id, revision, is_denied }, wakes);
+        self.answer(stream, Response::Canceled { watch_id, revision, cause }, wakes);
         self.review_progress(stream);
     }
 

@@ -51,7 +51,7 @@ use std::sync::Arc;
 
 use api::etcdserverpb as pb;
 
-pub use event::{Change, Event, Events, PriorRecords, Response};
+pub use event::{Cancellation, Change, Event, Events, PriorRecords, Response};
 pub use hub::{StreamLag, WatchCounts, WatchHub};
 pub use permit::Permit;
 pub use queue::Sink;

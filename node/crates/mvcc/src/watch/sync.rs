@@ -15,7 +15,7 @@ use bytes::Bytes;
 use marks::{Limit, mark};
 
 use super::budget::Budget;
-use super::event::{Change, EVENT_BYTES, Event};
+use super::event::{Cancellation, Change, EVENT_BYTES, Event};
 use super::group::{Group, Watched, WatcherKey};
 use super::hub::{Filter, Hub, Wakes, WatcherState};
 use crate::record::{self, RecordHead};
@@ -38,6 +38,10 @@ const STEP_BYTES_MAX: usize = 8 << 20;
 /// One step may use this share of the limit for all events, if that is less.
 const STEP_SHARE: usize = 4;
 
+/// A watcher is cancelled when this many steps could not read its events. The caller pauses after
+/// each, so that a member that repairs itself has sent its clients away before.
+const FAILED_SYNCS_MAX: u8 = 50;
+
 /// The result of [`Mvcc::sync_watchers`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncStep {
@@ -54,6 +58,8 @@ pub(super) struct Round {
     group: Group,
     from: i64,
     to: i64,
+    /// The revision of the last record that was read.
+    reached: i64,
     epoch: u64,
 }
 
@@ -113,6 +119,9 @@ impl Round {
         // compact revision is published before the first record is deleted.
         let compacted = mvcc.compact_revision();
         mvcc.watch_hub().with(|hub, wakes| {
+            if read.is_err() {
+                self.count_failure(hub, wakes);
+            }
             match &read {
                 Ok(through) if self.epoch == hub.epoch => {
                     self.hand_out(hub, *through, compacted, wakes)
@@ -130,6 +139,22 @@ impl Round {
                 }
             })
         })
+    }
+
+    /// Counts a failed read against the watchers that cannot pass it. The others may begin after it.
+    fn count_failure(&self, hub: &mut Hub, wakes: &mut Wakes) {
+        for chosen in self.chosen.iter().filter(|chosen| chosen.filter.min_revision <= self.reached)
+        {
+            let Some(watcher) = hub.watchers.get_mut(&chosen.key) else {
+                continue;
+            };
+            watcher.failed_syncs += 1;
+            if watcher.failed_syncs == FAILED_SYNCS_MAX {
+                let stream = watcher.stream;
+                let watch_id = watcher.id;
+                hub.cancel(stream, watch_id, Cancellation::Damaged, wakes);
+            }
+        }
     }
 
     fn choose(hub: &mut Hub, compacted: i64, wakes: &mut Wakes) -> Option<Self> {
@@ -168,6 +193,7 @@ impl Round {
             group: Group::default(),
             from: first,
             to: hub.current,
+            reached: first,
             epoch: hub.epoch,
         };
         for key in keys {
@@ -185,7 +211,7 @@ impl Round {
         let mut bytes = 0;
         let mut open = self.chosen.len();
         // The revision of the current record; all revisions below it are complete.
-        let mut reading = self.from;
+        let reading = &mut self.reached;
         let mut outcome = Ok(self.to);
         let from = Revision::new(self.from, 0).to_bytes();
         let end = (self.to + 1).to_be_bytes();
@@ -201,13 +227,13 @@ impl Round {
                     return ControlFlow::Break(());
                 }
             };
-            if revision.main > reading
+            if revision.main > *reading
                 && (records >= records_max || bytes >= bytes_max || open == 0)
             {
-                outcome = Ok(reading);
+                outcome = Ok(*reading);
                 return ControlFlow::Break(());
             }
-            reading = revision.main;
+            *reading = revision.main;
             records += 1;
             let found = RecordHead::decode(revision, value).and_then(|head| {
                 let mut event = None;

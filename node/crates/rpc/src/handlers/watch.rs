@@ -256,7 +256,9 @@ async fn send_responses(
             }
             continue;
         };
-        if matches!(response, Response::Canceled { is_denied: true, .. }) && !reader.has_user() {
+        if matches!(response, Response::Canceled { cause: mvcc::watch::Cancellation::Denied, .. })
+            && !reader.has_user()
+        {
             // A client that has a password then logs in, and resumes its watches on a new stream.
             let text = "quorate: authentication was enabled after this stream was opened; log in, and create the watches again";
             return Err(Status::new(api::Code::Unavailable, text));

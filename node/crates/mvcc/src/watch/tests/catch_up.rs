@@ -198,3 +198,17 @@ fn a_step_reads_no_events_for_a_watcher_whose_queue_is_full() {
     let _step = read_round(&store);
     assert_eq!(store.mvcc.watch_hub().event_bytes(), before);
 }
+
+#[test]
+fn a_watcher_whose_events_are_damaged_is_cancelled_and_a_later_one_catches_up() {
+    let mut store = Fixture::new();
+    store.put_damaged("a");
+    let last = store.put("a", "intact");
+    let blocked = watch(&store, 1);
+    let later = watch(&store, last);
+    let steps = std::iter::repeat_with(|| store.mvcc.sync_watchers(100)).take(100);
+    assert!(steps.filter_map(Result::err).all(|error| error.is_damage()));
+    let ended = messages(&blocked).pop().unwrap();
+    assert!(ended.canceled && ended.cancel_reason.contains("is damaged"), "{ended:?}");
+    assert_eq!(received(&later), [last]);
+}
