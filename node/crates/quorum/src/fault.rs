@@ -39,10 +39,20 @@ pub enum Fault {
 impl Fault {
     /// Returns the fault of a member, if it has one. `log_is_stalled` is false if the observer has
     /// not seen an entry wait for this member.
+    ///
+    /// The result is [damage](Fault::is_damage) only if the member has no other fault, because the
+    /// rule then relies on its vote.
     pub fn of(findings: &[Finding], log_is_stalled: bool) -> Option<Fault> {
-        // A member lists causes before their effects.
-        let first = findings.iter().find(|finding| finding.is_fault());
-        first.map(|finding| Fault::Reported(finding.cause)).or(log_is_stalled.then_some(Fault::Log))
+        let reported = findings.iter().filter(|finding| finding.is_fault());
+        let reported = reported.map(|finding| Fault::Reported(finding.cause));
+        // A member lists causes before their effects, so the first of equal faults is taken.
+        reported.chain(log_is_stalled.then_some(Fault::Log)).min_by_key(|fault| fault.is_damage())
+    }
+
+    /// Whether it concerns only the content of the database: `Damaged` or `Diverged`. Such a member
+    /// votes and stores entries, but is not known to have a good copy of the data.
+    pub fn is_damage(self) -> bool {
+        matches!(self, Fault::Reported(Cause::Damaged | Cause::Diverged))
     }
 }
 
@@ -55,6 +65,7 @@ impl Display for Fault {
                 Cause::CutOff => "is cut off from the leader",
                 Cause::FallsBehind | Cause::Unstable => "falls behind the others",
                 Cause::Damaged => "has a damaged database",
+                Cause::Diverged => "has other data than the others",
                 _ => "reports an error in its status",
             }),
             Fault::Withdrawn => f.write_str("sends its clients to the other members"),
@@ -79,6 +90,18 @@ mod tests {
             let findings = Finding::parse_all(&errors.map(str::to_owned));
             assert_eq!(Fault::of(&findings, false), cause.map(Fault::Reported), "{errors:?}");
             assert_eq!(Fault::of(&findings, true), Some(cause.map_or(Fault::Log, Fault::Reported)));
+        }
+    }
+
+    #[test]
+    fn damage_hides_no_other_fault() {
+        for damage in [Cause::Damaged, Cause::Diverged] {
+            let with = |other| [damage, other].map(|cause| Finding::new(cause, "seen"));
+            assert_eq!(Fault::of(&with(Cause::ColdReads), false), Some(Fault::Reported(damage)));
+            assert_eq!(Fault::of(&with(Cause::ColdReads), true), Some(Fault::Log));
+            for other in [Cause::DiskHangs, Cause::FallsBehind, Cause::Unknown] {
+                assert_eq!(Fault::of(&with(other), false), Some(Fault::Reported(other)));
+            }
         }
     }
 

@@ -48,7 +48,7 @@ pub enum UnhealthyReason {
     ProbeUnanswered,
     /// It answers, but is being stopped. Only the operator, which stops members, sets this.
     Leaving,
-    /// It is connected and answers, but cannot store entries.
+    /// It is connected and answers, but cannot store entries, or its data is damaged.
     Fault(Fault),
 }
 
@@ -103,6 +103,11 @@ impl Health {
             Health::Unhealthy(UnhealthyReason::Fault(fault)) => Some(fault),
             _ => None,
         }
+    }
+
+    /// Whether [damage](Fault::is_damage) is all that is wrong with the member.
+    pub fn is_only_damaged(self) -> bool {
+        self.fault().is_some_and(Fault::is_damage)
     }
 
     fn connected(role: Role, connected_for: Option<Duration>) -> Option<UnhealthyReason> {

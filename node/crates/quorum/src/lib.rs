@@ -26,10 +26,16 @@
 //! that the rule refuses and etcd allows is the promotion of an unhealthy learner; other steps may
 //! get a warning.
 //!
+//! **Damaged voters.** A voter whose only fault is [damage](Fault::is_damage) votes and stores
+//! entries. It counts as healthy for the steps that replace another member: the removal of an
+//! unhealthy voter or of a learner, the addition of a learner, and a promotion. That requires a
+//! healthy voter, which has the good copy for the learner. For all other steps it is unhealthy, so
+//! no healthy voter is removed or stopped in reliance on it.
+//!
 //! **Verification.** `tests/model.rs` searches all states that a cluster can reach with three
 //! faults, and models the actual state separately from what the leader sees. It checks four
 //! properties of the rule. With etcd's rule, the same search finds four kinds of step that make a
-//! crash fatal.
+//! crash fatal. `tests/model/damage.rs` checks every step in every small cluster with damaged voters.
 //!
 //! This crate derives health from what an observer has seen ([`Health`], [`Fault`]) and from what a
 //! member reports ([`Finding`], [`Cause`]), but observes nothing itself,

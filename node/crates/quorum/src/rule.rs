@@ -2,7 +2,7 @@
 
 use crate::etcd::{self, Refusal};
 use crate::verdict::{Advice, Answer, Arithmetic, Reason, Verdict, Warning};
-use crate::{Health, Member, MemberId, Policy, Role, Rule, Step, View};
+use crate::{Health, Member, MemberId, Policy, Role, Rule, Step, UnhealthyReason, View};
 
 /// Checks a step.
 ///
@@ -10,12 +10,14 @@ use crate::{Health, Member, MemberId, Policy, Role, Rule, Step, View};
 /// function in the raft turn that appends the change. No other check may allow a step that a
 /// verdict refuses.
 pub fn check_step(view: &View, step: Step, policy: Policy) -> Verdict {
-    let before = before(view);
+    let counted_damaged = counted_damaged(view, step);
+    let before = before(view, &counted_damaged);
     let after = after(view, &before, step);
     let mut verdict = Verdict {
         step,
         answer: Answer::Allow,
         unhealthy_voters: unhealthy_voters(view),
+        counted_damaged,
         advice: None,
         before,
         after,
@@ -164,11 +166,28 @@ fn can_lead(view: &View, id: MemberId) -> Result<Option<Warning>, Reason> {
     }
 }
 
-fn before(view: &View) -> Arithmetic {
-    Arithmetic {
-        voters: view.voters().count(),
-        healthy: ids(view.voters().filter(|voter| voter.is_healthy_voter())),
+/// Returns the damaged voters that count as healthy for this step. There are none if the step gives
+/// up a voter that serves, or if no healthy voter has a good copy of the data.
+fn counted_damaged(view: &View, step: Step) -> Vec<MemberId> {
+    let serves = |voter: &Member| {
+        matches!(voter.health, Health::Healthy | Health::Unhealthy(UnhealthyReason::Leaving))
+    };
+    let replaces = match step {
+        Step::AddLearner | Step::Promote(_) => true,
+        Step::Remove(id) => !view.voters().any(|voter| voter.id == id && serves(voter)),
+        Step::AddVoter | Step::UpdateUrls(_) | Step::Restart(_) | Step::MoveLeader(_) => false,
+    };
+    if !replaces || !view.voters().any(Member::is_healthy_voter) {
+        return Vec::new();
     }
+    // A damaged voter leaves like any other unhealthy one.
+    let staying = view.voters().filter(|voter| step != Step::Remove(voter.id));
+    ids(staying.filter(|voter| voter.health.is_only_damaged()))
+}
+
+fn before(view: &View, counted_damaged: &[MemberId]) -> Arithmetic {
+    let counts = |voter: &&Member| voter.is_healthy_voter() || counted_damaged.contains(&voter.id);
+    Arithmetic { voters: view.voters().count(), healthy: ids(view.voters().filter(counts)) }
 }
 
 fn after(view: &View, before: &Arithmetic, step: Step) -> Arithmetic {
@@ -193,7 +212,7 @@ fn after(view: &View, before: &Arithmetic, step: Step) -> Arithmetic {
     after
 }
 
-fn unhealthy_voters(view: &View) -> Vec<(MemberId, crate::UnhealthyReason)> {
+fn unhealthy_voters(view: &View) -> Vec<(MemberId, UnhealthyReason)> {
     let mut unhealthy: Vec<_> = view
         .voters()
         .filter_map(|voter| match voter.health {
@@ -230,7 +249,8 @@ fn restore_others(verdict: &Verdict, id: MemberId) -> Option<Advice> {
 
 /// Returns advice that would make a refused step, or its purpose, possible.
 fn remedy(view: &View, step: Step, reason: &Reason, verdict: &Verdict) -> Option<Advice> {
-    let unhealthy: Vec<_> = verdict.unhealthy_voters.iter().map(|(id, _)| *id).collect();
+    let unhealthy = verdict.unhealthy_voters.iter().map(|(id, _)| *id);
+    let unhealthy: Vec<_> = unhealthy.filter(|id| !verdict.counted_damaged.contains(id)).collect();
     let unhealthy_first = || {
         let others = unhealthy.iter().any(|id| step != Step::Remove(*id));
         (!unhealthy.is_empty() && others).then(|| Advice::RestoreFirst(unhealthy.clone()))

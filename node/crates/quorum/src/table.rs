@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::etcd::Refusal;
 use crate::{
-    Advice, Answer, Health, Member, MemberId, Policy, Reason, Role, Rule, Step, UnhealthyReason,
-    Verdict, View, Warning, check_step,
+    Advice, Answer, Cause, Fault, Health, Member, MemberId, Policy, Reason, Role, Rule, Step,
+    UnhealthyReason, Verdict, View, Warning, check_step,
 };
 
 const A: MemberId = MemberId(0xa);
@@ -17,19 +17,21 @@ enum State {
     Up,
     Dead,
     Unstarted,
+    Damaged,
 }
-use State::{Dead, Unstarted, Up};
+use State::{Damaged, Dead, Unstarted, Up};
 
 fn member(id: MemberId, role: Role, state: State) -> Member {
     Member {
         id,
         role,
         started: state != Unstarted,
-        connected_for: (state == Up).then_some(Duration::from_secs(60)),
+        connected_for: matches!(state, Up | Damaged).then_some(Duration::from_secs(60)),
         health: match state {
             Up => Health::Healthy,
             Dead => Health::Unhealthy(UnhealthyReason::NotConnected),
             Unstarted => Health::Unhealthy(UnhealthyReason::NotStarted),
+            Damaged => Health::Healthy.with_fault(Some(Fault::Reported(Cause::Damaged))),
         },
         matched: Some(if state == Up { 100 } else { 95 }),
     }
@@ -281,4 +283,17 @@ fn a_verdict_is_displayed_with_numbers_and_advice() {
          then 2 voters, 1 healthy, 2 needed, no quorum; \
          safer: add it as a learner, start it, then promote it"
     );
+}
+
+#[test]
+fn a_verdict_names_the_damaged_voter_that_it_counts() {
+    assert_eq!(
+        check(&[Up, Damaged, Dead], None, Step::Remove(id(0xc))).to_string(),
+        "remove c: allowed; now 3 voters, 2 healthy, 2 needed, no healthy one may crash; \
+         then 2 voters, 2 healthy, 2 needed, no healthy one may crash; \
+         voter b has a damaged database, but counts as healthy for this step; \
+         voter c is not connected"
+    );
+    let added = check(&[Up, Damaged, Dead], None, Step::AddLearner);
+    assert_eq!(added.advice, Some(Advice::RestoreFirst(vec![id(0xc)])));
 }

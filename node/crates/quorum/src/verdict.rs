@@ -17,6 +17,8 @@ pub struct Verdict {
     pub after: Arithmetic,
     /// The unhealthy voters with the reasons, sorted by ID.
     pub(crate) unhealthy_voters: Vec<(MemberId, UnhealthyReason)>,
+    /// Those of them that are only damaged, and count as healthy in `before` and `after`.
+    pub(crate) counted_damaged: Vec<MemberId>,
     /// A safer way, or one that would make a refused step possible.
     pub advice: Option<Advice>,
 }
@@ -33,7 +35,7 @@ pub enum Answer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arithmetic {
     pub voters: usize,
-    /// The healthy voters, sorted by ID.
+    /// The voters that count as healthy for the step, sorted by ID.
     pub healthy: Vec<MemberId>,
 }
 
@@ -145,6 +147,9 @@ impl Display for Verdict {
         }
         for (id, reason) in &self.unhealthy_voters {
             write!(f, "; voter {id} {reason}")?;
+            if self.counted_damaged.contains(id) {
+                f.write_str(", but counts as healthy for this step")?;
+            }
         }
         match &self.advice {
             Some(advice) => write!(f, "; {advice}"),

@@ -16,9 +16,13 @@
 //!   healthy, even if no crashed member restarts. So the rule is not too strict.
 //! - P4: the log never holds two unapplied changes, also across changes of the leader.
 //!
+//! `model/damage.rs` adds voters with a damaged database.
+//!
 //! `QUORATE_MODEL_MEMBERS=7 cargo test -p quorum` searches larger clusters.
 #![expect(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+#[path = "model/damage.rs"]
+mod damage;
 #[path = "model/properties.rs"]
 mod properties;
 

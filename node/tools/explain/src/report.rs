@@ -186,7 +186,9 @@ fn cluster(id: u64, polled: &[&PolledEndpoint], failures: &[(&str, &str)]) -> Cl
     let verdicts = verdicts(&view);
     let now = verdicts.first().map_or_else(|| arithmetic(&view), |verdict| verdict.before.clone());
     let faulty_voters = view.voters().filter(|voter| voter.health.fault().is_some()).count();
-    let lost_by_faults = faulty_voters > 0 && now.healthy.len() < now.need();
+    // A damaged voter stores entries.
+    let damaged_voters = view.voters().filter(|voter| voter.health.is_only_damaged()).count();
+    let lost_by_faults = faulty_voters > 0 && now.healthy.len() + damaged_voters < now.need();
     let cut_off_voters = members.iter().filter(|member| member.is_cut_off_voter()).count();
     let nothing_commits = answers.iter().any(|(_, answer)| answer.reports(Cause::NothingCommits));
     Cluster {

@@ -55,7 +55,11 @@ impl Answer {
 
     /// Why the quorum must not depend on this member.
     pub(crate) fn fault(&self) -> Option<Fault> {
-        Fault::of(&self.verdict(), false)
+        let reported = Fault::of(&self.verdict(), false);
+        if reported.is_some_and(Fault::is_damage) {
+            return Fault::of(&self.verdict(), self.log_is_stalled);
+        }
+        reported
             .or(self.is_withdrawn().then_some(Fault::Withdrawn))
             .or(self.log_is_stalled.then_some(Fault::Log))
     }
