@@ -4,6 +4,8 @@ mod migration;
 
 use std::fmt::{Display, Formatter};
 
+use quorum::Cause;
+
 use crate::{
     Action, AlarmKind, Budget, ClusterMember, MemberId, MemberObject, Membership, Observed,
     OperationKind, Plan, Pod, PodFacts, PodPhase, Policy, Probe, Retention, Role, Start, Volume,
@@ -56,6 +58,10 @@ fn require(holds: bool, invariant: &'static str) -> Checked {
     if holds { Ok(()) } else { Err(invariant) }
 }
 
+fn reports_damage(object: &MemberObject) -> bool {
+    matches!(&object.probe, Probe::Answered(a) if a.errors.iter().any(|e| e.cause == Cause::Damaged))
+}
+
 struct SafetyCheck<'a> {
     observed: &'a Observed,
     policy: &'a Policy,
@@ -76,11 +82,14 @@ impl SafetyCheck<'_> {
 
     /// It serves, and its Pod is not being deleted.
     fn healthy(&self, member: &ClusterMember) -> bool {
-        let stopped = self.observed.members.iter().any(|o| {
+        !self.is_terminating(member) && !self.is_scaled_away(member) && self.serves(member)
+    }
+
+    fn is_terminating(&self, member: &ClusterMember) -> bool {
+        self.observed.members.iter().any(|o| {
             member.peer_urls.contains(&o.peer_url)
                 && matches!(&o.pod, Pod::Present(pod) if pod.phase == PodPhase::Terminating)
-        });
-        !stopped && !self.is_scaled_away(member) && self.serves(member)
+        })
     }
 
     fn probe(&self, member: &ClusterMember) -> Option<&Probe> {
@@ -121,6 +130,31 @@ impl SafetyCheck<'_> {
 
     fn healthy_voters(&self) -> usize {
         self.voters().iter().filter(|m| self.healthy(m)).count()
+    }
+
+    /// The voters that the replacement of another member may rely on: the healthy ones, and next to
+    /// one of those the ones that follow the leader and report nothing but damage.
+    fn working_voters(&self, but: Option<MemberId>) -> usize {
+        let healthy = self.healthy_voters();
+        let mut damaged = self.voters();
+        damaged.retain(|m| healthy > 0 && Some(m.id) != but && self.is_only_damaged(m));
+        healthy + damaged.len()
+    }
+
+    fn is_only_damaged(&self, member: &ClusterMember) -> bool {
+        let (Some(membership), Some(Probe::Answered(answer))) =
+            (self.membership, self.probe(member))
+        else {
+            return false;
+        };
+        let faults: Vec<_> = answer.errors.iter().filter(|error| error.is_fault()).collect();
+        !faults.is_empty()
+            && faults.iter().all(|fault| matches!(fault.cause, Cause::Damaged | Cause::Diverged))
+            && answer.id == member.id
+            && answer.cluster_id == membership.cluster_id
+            && answer.leader == Some(membership.leader)
+            && !self.is_terminating(member)
+            && !self.healthy(member)
     }
 
     fn is_healthy_voter(&self, object: &MemberObject) -> bool {
@@ -280,7 +314,7 @@ impl SafetyCheck<'_> {
         let budget_covers = |voters| etcd.map_or_else(|| self.budget_covers(voters), |_| Ok(()));
         require(member.map(|m| m.id) == id, "the ID is that of the member")?;
         let voters = self.voters().len();
-        let healthy = self.healthy_voters();
+        let healthy = self.working_voters(id);
         match (action, member) {
             (Action::MemberAddLearner { .. }, None) => {
                 let learners = membership.members.len() - voters;
@@ -309,7 +343,7 @@ impl SafetyCheck<'_> {
                 require(voters > 1, "the last voter is not removed")?;
                 budget_covers(voters)?;
                 if self.serves(leaver) {
-                    let others = healthy - usize::from(self.healthy(leaver));
+                    let others = self.healthy_voters() - usize::from(self.healthy(leaver));
                     require(
                         others == voters - 1,
                         "a healthy voter is removed only while all others are healthy",
@@ -473,8 +507,10 @@ impl SafetyCheck<'_> {
                     why != Why::VolumeGrows || down || self.membership.is_some(),
                     "without a quorum, no running member is stopped for its volume",
                 )?;
-                let is_damaged = matches!(&object.probe, Probe::Answered(a) if a.errors.iter().any(|error| error.cause == quorum::Cause::Damaged));
-                require(down || !is_damaged, "a member that reports damage is not restarted")?;
+                require(
+                    down || !reports_damage(object),
+                    "a member that reports damage is not restarted",
+                )?;
                 if !self.is_healthy_voter(object) {
                     require(
                         down || !serves,
@@ -605,7 +641,7 @@ impl SafetyCheck<'_> {
             };
             let proven = m.data_intact || self.member_of(m).is_some_and(|m| self.serves(m));
             let stays = matches!(volume.phase, VolumePhase::Bound | VolumePhase::NoNodeNow);
-            stays && proven && !fails
+            stays && proven && !fails && !reports_damage(m)
         };
         voters.iter().filter(stays).count() * 2 > voters.len()
     }

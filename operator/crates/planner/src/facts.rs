@@ -73,12 +73,14 @@ impl<'a> Facts<'a> {
             Some(Probe::Answered(answer)) => Some(answer),
             _ => None,
         };
+        let health = self.health(member, object);
+        let is_good = answer.is_some_and(|answer| answer.good_since_ms.is_some());
         Member {
             id: member.id,
             role: member.role,
             started: !member.name.is_empty(),
-            connected_for: answer.and_then(|answer| answer.good_since_ms).map(|_| Duration::MAX),
-            health: self.health(member, object),
+            connected_for: (is_good || health.is_only_damaged()).then_some(Duration::MAX),
+            health,
             matched: answer.map(|answer| answer.raft_index),
         }
     }

@@ -2,7 +2,9 @@
 
 use quorum::need;
 
-use super::{Facts, PREPARING_MAX_MS, answer, claim_deleted, has_run, is_starting, pod, volume};
+use super::{
+    Facts, PREPARING_MAX_MS, answer, claim_deleted, has_run, is_damaged, is_starting, pod, volume,
+};
 use crate::{MemberObject, Pending, Pod, PodPhase, VolumePhase};
 
 impl<'a> Facts<'a> {
@@ -16,12 +18,13 @@ impl<'a> Facts<'a> {
     }
 
     /// Whether the data on a member's volume is known to be intact. A healthy member proves that it
-    /// is. It is no longer known if the member crashes repeatedly or its data differs from the
-    /// others. Otherwise the last value stays.
+    /// is. It is no longer known if the member crashes repeatedly, reports damage, or its data
+    /// differs from the others. Otherwise the last value stays.
     pub(crate) fn data_intact(&self, object: &MemberObject) -> bool {
         let crashes =
             pod(object).is_some_and(|pod| matches!(pod.phase, PodPhase::CrashLooping { .. }));
-        !crashes && !self.corrupt(object) && (object.data_intact || self.healthy(object))
+        let is_suspect = crashes || is_damaged(object) || self.corrupt(object);
+        !is_suspect && (object.data_intact || self.healthy(object))
     }
 
     /// Its volume stays and is known to hold its data: the member answers, or was healthy until its

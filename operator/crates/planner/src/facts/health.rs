@@ -26,6 +26,11 @@ impl<'a> Facts<'a> {
         if let Probe::Answered(answer) = probe
             && let Some(fault) = Fault::of(&answer.errors, false)
         {
+            // `quorum` relies on the vote of a member that is only damaged.
+            let stays = self.agrees(member, answer) && !object.is_some_and(is_terminating);
+            if fault.is_damage() && !stays {
+                return unhealthy(UnhealthyReason::ProbeUnanswered);
+            }
             return unhealthy(UnhealthyReason::Fault(fault));
         }
         match probe {
@@ -72,6 +77,11 @@ impl<'a> Facts<'a> {
             self.health_of(object),
             Some(Health::Healthy | Health::Unhealthy(UnhealthyReason::Leaving))
         )
+    }
+
+    /// It votes and stores entries, but reports `Damaged` or `Diverged`.
+    pub(crate) fn is_only_damaged(&self, object: &MemberObject) -> bool {
+        self.health_of(object).is_some_and(Health::is_only_damaged)
     }
 
     fn health_of(&self, object: &MemberObject) -> Option<Health> {
@@ -135,8 +145,8 @@ impl<'a> Facts<'a> {
     /// A restart would do harm, so it repairs itself or is replaced.
     ///
     /// If its data differ, a restart might destroy what can still be read from it. If it reports
-    /// damage, it has stayed because its repair cannot succeed: it would not start again, and the
-    /// quorum may need its vote.
+    /// damage, it is repairing itself, or cannot: it might not start again, and the quorum may need
+    /// its vote.
     pub(crate) fn must_not_restart(&self, object: &MemberObject) -> bool {
         let serves = answer(object).is_some_and(|answer| answer.good_since_ms.is_some());
         is_damaged(object) || reports_difference(object) || self.corrupt(object) && serves

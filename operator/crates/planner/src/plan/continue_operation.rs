@@ -135,7 +135,12 @@ impl<'a> Planner<'a> {
         {
             return Next::Idle;
         }
-        let dead: Vec<_> = self.facts.voter_objects().collect();
+        // A damaged voter does not keep this member from taking the place of a removed one.
+        let kind = self.facts.operation().map(|operation| &operation.kind);
+        let fills_gap =
+            matches!(kind, Some(OperationKind::ReplaceMember { .. })) && self.lacks_voters();
+        let mut dead: Vec<_> = self.facts.voter_objects().collect();
+        dead.retain(|voter| !(fills_gap && self.facts.is_only_damaged(voter)));
         for voter in dead {
             if let Replacement::Now { why } = self.facts.replacement(voter)
                 && voter.name != *new
@@ -187,9 +192,11 @@ impl<'a> Planner<'a> {
     }
 
     fn is_surplus(&self, change: BlockedChange) -> bool {
-        let target = self.facts.target();
-        let replicas = target.map_or(0, |target| target.replicas as usize);
-        change == BlockedChange::Grow && self.facts.voters() >= replicas
+        change == BlockedChange::Grow && !self.lacks_voters()
+    }
+
+    fn lacks_voters(&self) -> bool {
+        self.facts.target().is_some_and(|target| self.facts.voters() < target.replicas as usize)
     }
 
     pub(super) fn add_learner(
@@ -251,6 +258,11 @@ impl<'a> Planner<'a> {
         else {
             return Next::Wait;
         };
+        // With a voter too many, the damaged one would be removed in the middle of its repair.
+        let damaged = self.facts.voter_objects().find(|voter| self.facts.is_only_damaged(voter));
+        if let Some(voter) = damaged.filter(|_| !self.lacks_voters()) {
+            return self.wait_for_unhealthy_voter(voter, BlockedChange::Grow);
+        }
         let verdict = self.facts.check_step(Step::Promote(member.id));
         if !verdict.allowed() {
             if matches!(

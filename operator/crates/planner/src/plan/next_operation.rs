@@ -258,10 +258,10 @@ impl Planner<'_> {
         self.begin_operation(OperationKind::AddMembers { members }, numbers, false)
     }
 
-    /// Removes a voter, in this order: failed voters; unhealthy voters, which are waited for;
-    /// voters whose volume claims are being deleted; voters whose Pods are being deleted; voters
-    /// whose removal was requested; the highest number. The leader is removed last. A voter whose
-    /// data differs is waited for.
+    /// Removes a voter, in this order: failed voters, the damaged ones last; unhealthy voters, which are
+    /// waited for; voters whose volume claims are being deleted; voters whose Pods are being deleted;
+    /// voters whose removal was requested; the highest number. The leader is removed last. A voter
+    /// whose data differs is waited for.
     fn shrink(&mut self) -> Next {
         let mut voters: Vec<_> = self.facts.voter_objects().collect();
         voters.sort_by_key(|voter| {
@@ -269,6 +269,7 @@ impl Planner<'_> {
                 !self.facts.dead(voter),
                 self.facts.serves(voter),
                 self.facts.is_disputed(voter),
+                self.facts.is_only_damaged(voter),
                 !claim_deleted(voter),
                 self.facts.healthy(voter),
                 self.facts.leads(voter),

@@ -5,7 +5,7 @@ use planner::{
     Probe, Truth, WaitingOn, check, plan,
 };
 
-use crate::world::{MINUTE, World};
+use crate::world::{MINUTE, Sickness, World};
 
 const HANGS: &str = "DiskHangs: a write has not returned for 9 s; repair the disk";
 const CUT_OFF: &str = "CutOff: this member has no leader; check the network";
@@ -214,6 +214,117 @@ fn a_member_that_stays_damaged_is_replaced_after_the_usual_time() {
     observed.now_ms += 9 * MINUTE;
     let action = checked_plan(&observed).action;
     assert!(matches!(action, Some(Action::RecordOperation { .. })), "{action:?}");
+}
+
+/// Executes plans for this many minutes, and returns the membership after each change.
+fn memberships(world: &mut World, minutes: u64) -> Vec<String> {
+    let mut digests = vec![world.digest()];
+    let end = world.now + minutes * MINUTE;
+    for _ in 0..2000 {
+        let observed = world.observe();
+        let plan = plan(&observed, &world.policy);
+        check(&observed, &world.policy, &plan).expect("the plan is safe");
+        match plan.action {
+            Some(action) => world.act(&action).expect("it does no harm"),
+            None if world.now < end => world.advance(MINUTE / 4),
+            None => {
+                digests.dedup();
+                return digests.split_off(1);
+            }
+        }
+        digests.push(world.digest());
+    }
+    panic!("the plan does not end");
+}
+
+#[test]
+fn a_lost_voter_is_replaced_next_to_a_damaged_one_which_follows_it() {
+    let mut world = World::healthy(3);
+    world.policy.replacements_per_hour_max = 2;
+    world.set_sickness(1, Some(Sickness::Damaged));
+    world.lose_volume(2);
+    assert_eq!(memberships(&mut world, 9), [""; 0]);
+    let steps = ["0 1", "0 1 (3)", "0 1 3", "0 3", "0 3 (4)", "0 3 4"];
+    assert_eq!(memberships(&mut world, 10), steps);
+}
+
+#[test]
+fn two_damaged_voters_are_replaced_one_after_the_other() {
+    let mut world = World::healthy(3);
+    world.policy.replacements_per_hour_max = 2;
+    world.set_sickness(1, Some(Sickness::Damaged));
+    world.set_sickness(2, Some(Sickness::Damaged));
+    world.members.get_mut(&0).expect("a member").deletion_requested = true;
+    assert_eq!(memberships(&mut world, 9), [""; 0]);
+    let steps = ["0 2", "0 2 (3)", "0 2 3", "0 3", "0 3 (4)", "0 3 4"];
+    assert_eq!(memberships(&mut world, 10)[..6], steps);
+}
+
+#[test]
+fn the_only_undamaged_voter_is_not_removed_while_it_is_down() {
+    let mut world = World::healthy(3);
+    world.set_sickness(0, Some(Sickness::Damaged));
+    world.set_sickness(1, Some(Sickness::Damaged));
+    world.silence_node(2, false);
+    assert_eq!(memberships(&mut world, 30), [""; 0]);
+}
+
+#[test]
+fn the_vote_of_a_damaged_voter_with_another_fault_does_not_count() {
+    let faults: [fn(&mut Observed); 3] = [
+        |observed| report(observed, 1, "FallsBehind: for 9 s"),
+        |observed| answer(observed, 1).leader = None,
+        |observed| pod(observed, 1).phase = PodPhase::Terminating,
+    ];
+    let mut world = World::healthy(3);
+    world.lose_volume(2);
+    world.advance(20 * MINUTE);
+    for (case, fault) in faults.into_iter().enumerate() {
+        let mut observed = world.observe();
+        observed.budget = Budget::Present(2);
+        report(&mut observed, 1, DAMAGED);
+        let begins = |observed: &Observed| {
+            matches!(checked_plan(observed).action, Some(Action::RecordOperation { .. }))
+        };
+        assert!(begins(&observed), "{case}");
+        fault(&mut observed);
+        assert!(!begins(&observed), "{case}");
+    }
+}
+
+#[test]
+fn a_scale_down_removes_a_lost_voter_before_a_damaged_one() {
+    let mut world = World::healthy(3);
+    world.set_sickness(2, Some(Sickness::Damaged));
+    world.lose_volume(1);
+    world.set_replicas(1);
+    assert_eq!(memberships(&mut world, 2), ["0 2", "0"]);
+}
+
+#[test]
+fn the_replacement_of_a_healthy_voter_does_not_remove_one_that_repairs_itself() {
+    let mut world = World::healthy(3);
+    world.members.get_mut(&2).expect("a member").deletion_requested = true;
+    while world.digest() != "0 1 2 (3)" {
+        let action = checked_plan(&world.observe()).action.expect("the learner is added");
+        world.act(&action).expect("it does no harm");
+    }
+    world.set_sickness(1, Some(Sickness::Damaged));
+    assert_eq!(memberships(&mut world, 9), [""; 0]);
+    world.set_sickness(1, None);
+    assert_eq!(memberships(&mut world, 5), ["0 1 2 3", "0 1 3"]);
+}
+
+#[test]
+fn damaged_volumes_do_not_count_as_copies_of_a_deleted_claim() {
+    let mut world = World::healthy(3);
+    world.delete_claim(0);
+    world.desired.deletion_requested = true;
+    let mut observed = world.observe();
+    report(&mut observed, 1, DAMAGED);
+    report(&mut observed, 2, DAMAGED);
+    let plan = checked_plan(&observed);
+    assert!(plan.action.is_none() && reasons(&plan).contains(&"DataLossRefused"), "{plan:?}");
 }
 
 #[test]

@@ -15,6 +15,8 @@
 //! - P3: from every state the cluster converges to its spec when the faults are over, even if
 //!   failed members do not return, unless the quorum was lost.
 //! - P4: a revision that one voter cannot start with is given to no other voter.
+//! - P5: no removal leaves only damaged voters. A damaged voter counts for P1 and P2 only while
+//!   another one is healthy, and not for the removal of a voter that serves.
 //! - Every plan passes `check`, and no action does harm in the model: no second cluster, no empty
 //!   volume under an old ID, no deletion of a member's data or object, no removed ID that joins
 //!   again.
@@ -353,7 +355,7 @@ fn faults(world: &World, next: &mut Vec<(String, World, u8, u8)>) {
     }
 }
 
-/// Checks P1 and P2. Counts voters that have been observed as healthy for long enough,
+/// Checks P1, P2 and P5. Counts voters that have been observed as healthy for long enough,
 /// independently of the planner.
 fn p2(before: &World, after: &World, action: &Action) -> Result<(), String> {
     let changes = matches!(action, Action::MemberPromote { .. } | Action::MemberRemove { .. });
@@ -372,12 +374,29 @@ fn p2(before: &World, after: &World, action: &Action) -> Result<(), String> {
             member.probed == ProbeResult::Good && long && !leaves
         })
     };
+    let removed = before.voters().find(|voter| !after.config.contains_key(voter));
+    let serves = |voter| before.members.get(&voter).is_some_and(|m| m.probed == ProbeResult::Good);
+    let counts_damaged =
+        before.voters().any(|voter| is_healthy(&voter)) && !removed.is_some_and(serves);
+    let is_damaged_and_votes = |number: &u64| {
+        let member = before.members.get(number).filter(|_| before.is_damaged(*number));
+        member.is_some_and(|member| {
+            let runs = member.pod.as_ref().is_some_and(|pod| pod.phase == Phase::Running);
+            member.probed == ProbeResult::Bad && (runs || member.unobserved)
+        })
+    };
+    if after.voters().all(|voter| after.is_damaged(voter)) {
+        return Err(format!("{action}: P5, the last good copy is lost"));
+    }
     let healthy = |world: &World| -> Vec<u64> {
         let voters = world.config.iter();
         voters
             .filter(|(_, peer)| peer.role == planner::Role::Voter)
             .map(|(number, _)| *number)
-            .filter(is_healthy)
+            .filter(|number| {
+                let stays = removed != Some(*number);
+                is_healthy(number) || counts_damaged && stays && is_damaged_and_votes(number)
+            })
             .collect()
     };
     let fatal = |world: &World| {
@@ -703,6 +722,15 @@ fn the_plan_never_loses_the_quorum_of_three_voters() {
 fn the_plan_never_stops_a_sick_voter_that_the_quorum_needs() {
     search_all(&Search::of(1, 1, 3), vec![with_a_sick_voter(Sickness::Unreachable)]);
     search_separately(3, &with_a_sick_voter(Sickness::DatabaseHangs));
+}
+
+#[test]
+fn the_plan_gives_up_no_good_copy_next_to_damaged_voters() {
+    let one = with_a_sick_voter(Sickness::Damaged);
+    let mut two = one.clone();
+    two.set_sickness(2, Some(Sickness::Damaged));
+    search_separately(3, &one);
+    search_separately(3, &two);
 }
 
 fn with_a_sick_voter(sickness: Sickness) -> World {

@@ -140,6 +140,8 @@ pub(crate) enum Sickness {
     Unreachable,
     /// Its database hangs, which it reports. Its log works.
     DatabaseHangs,
+    /// Its database is damaged, which it reports until it has repaired it.
+    Damaged,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -410,6 +412,10 @@ impl World {
         self.members.get(&number).is_some_and(|m| m.sickness == Some(Sickness::Unreachable))
     }
 
+    pub(crate) fn is_damaged(&self, number: u64) -> bool {
+        self.members.get(&number).is_some_and(|m| m.sickness == Some(Sickness::Damaged))
+    }
+
     /// It runs, and can connect to its peers.
     pub(crate) fn connected(&self, number: u64) -> bool {
         self.up(number) && !self.has_revision_in(number, &self.isolated) && !self.is_cut_off(number)
@@ -560,7 +566,9 @@ impl World {
             let crashes = member.pod.as_ref().map(|pod| pod.phase) == Some(Phase::Crashing);
             let corrupt = self.alarms.contains(&(number, AlarmKind::Corrupt));
             let healthy = probed == ProbeResult::Good && self.cut_off.is_none();
-            member.data_intact = !crashes && !corrupt && (member.data_intact || healthy);
+            let damaged = up && member.sickness == Some(Sickness::Damaged);
+            member.data_intact =
+                !crashes && !corrupt && !damaged && (member.data_intact || healthy);
         }
         self.update_etcd();
     }
@@ -722,8 +730,11 @@ impl World {
                 (None, good_or_bad) => Probe::Answered(Answer {
                     id: id(number),
                     cluster_id: self.cluster_id,
-                    errors: Vec::from_iter(member.sickness.and_then(|_| {
-                        planner::Finding::parse("DiskHangs: its disk does not answer")
+                    errors: Vec::from_iter(member.sickness.and_then(|sickness| {
+                        planner::Finding::parse(match sickness {
+                            Sickness::Damaged => "Damaged: page 2 is damaged",
+                            _ => "DiskHangs: its disk does not answer",
+                        })
                     })),
                     commit_stall: None,
                     warnings: Vec::new(),
