@@ -11,9 +11,10 @@
 //! - A member that has dropped a write has a lower revision, and up to that revision the same hash.
 //!   So the highest revision is compared, and the applied index distinguishes such a member from
 //!   one that lags.
-//! - A hash depends on the compact revision, which therefore must be equal too. At the revision of
-//!   a compaction, a member returns the hash that it stored then, unless it was restarted. The hash
-//!   of revision 0 is always computed, but names one revision only in a quiet cluster.
+//! - A hash depends on the compact revision, which therefore must be equal too.
+//! - At the revision of a compaction, a member returns the hash that it stored then, which shows no
+//!   later damage. Such a member is asked for revision 0. That hash is computed, but names one
+//!   revision only in a quiet cluster, so a write costs another round.
 //! - In a compacted store without keys, etcd's hash depends on the progress of the compaction.
 //! - Other releases than 3.5.16 to 3.7 may hash the same data differently.
 //!
@@ -229,8 +230,8 @@ pub async fn compare(members: &[MemberId], cluster: &mut impl Members) -> Compar
         ..State::default()
     };
     let mut first_revision = None;
-    for round in 0..ROUNDS_MAX {
-        let revision = match state.round(round, cluster).await {
+    for _ in 0..ROUNDS_MAX {
+        let revision = match state.round(first_revision, cluster).await {
             Ok(revision) => *first_revision.get_or_insert(revision),
             Err(difference) => {
                 let agreement = Agreement::Differ(difference);
@@ -267,8 +268,12 @@ struct State {
 }
 
 impl State {
-    /// Returns the revision that the round has compared.
-    async fn round(&mut self, round: usize, cluster: &mut impl Members) -> Result<i64, Difference> {
+    /// Returns the revision that the round has compared. `first_revision` is that of the first round.
+    async fn round(
+        &mut self,
+        first_revision: Option<i64>,
+        cluster: &mut impl Members,
+    ) -> Result<i64, Difference> {
         for member in self.remaining() {
             self.ask_status(member, cluster).await;
         }
@@ -286,9 +291,9 @@ impl State {
             self.catch_up(member, &highest, index.unwrap_or(0), cluster).await?;
         }
 
-        let mut positions = self.positions.values();
-        let is_quiet = positions.all(|position| position.revision == highest.revision);
-        let asked = if is_quiet && round % 2 == 1 { 0 } else { highest.revision };
+        let revision = highest.revision;
+        // A hash of a revision that was written during the comparison cannot be older than it.
+        let is_new = first_revision.is_some_and(|first| revision > first);
         let mut hashed = Vec::new();
         for member in self.remaining() {
             if self.read_ahead.insert(member)
@@ -297,6 +302,8 @@ impl State {
                 self.doubt(member, doubt);
                 continue;
             }
+            let is_fresh = is_new || is_uncompacted(member, revision, cluster).await;
+            let asked = if is_fresh { revision } else { 0 };
             if self.ask_hash(member, asked, cluster).await {
                 hashed.push(member);
             }
@@ -457,6 +464,12 @@ impl State {
         remaining.retain(|member| Some(&self.groups[member]) != largest);
         remaining
     }
+}
+
+/// Whether the member has provably not compacted at this revision, and so has stored no hash of it.
+/// The response to `HashKV` does not show that: a stored hash has the previous compact revision.
+async fn is_uncompacted(member: MemberId, revision: i64, cluster: &mut impl Members) -> bool {
+    revision <= NOTHING_COMPACTED || cluster.count(member, revision - 1).await.is_ok()
 }
 
 fn has_same_hash(position: &Position) -> bool {

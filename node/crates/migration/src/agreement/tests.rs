@@ -32,6 +32,8 @@ struct Store {
     is_auth_off: bool,
     /// The error of `AuthStatus`.
     auth_error: Option<&'static str>,
+    /// The error of `HashKV`.
+    hash_error: Option<&'static str>,
     is_stuck: bool,
     is_down: bool,
     reads_ahead: usize,
@@ -184,6 +186,9 @@ impl Members for Model {
         assert_ne!(asked.reads_ahead, 0);
         asked.hashes += 1;
         let (member, store) = self.answer(member);
+        if let Some(error) = store.hash_error {
+            return Err(Refusal::of(error.to_owned()));
+        }
         let current_revision = store.revision();
         let hash = match store.stored.iter().find(|(stored, _)| *stored == revision) {
             Some((_, hash)) => *hash,
@@ -263,6 +268,38 @@ fn a_quiet_cluster_that_is_compacted_at_its_last_revision_is_equal_after_a_resta
     assert_eq!(model.compare(), Agreement::Equal { revision: 4 });
     model.stores[2].records[0] = Some(1);
     assert!(message(model.compare()).starts_with("at revision 4, m1 has the hash"));
+}
+
+#[test]
+fn hashes_that_were_stored_at_a_compaction_hide_no_later_damage() {
+    let log = then(&[Entry::Compact(4)]);
+    let mut model = Model::with(&log, |_| {});
+    assert_eq!(model.compare(), Agreement::Equal { revision: 4 });
+    assert_eq!(model.stores[2].hashes, 1);
+    model.stores[2].records[0] = Some(1);
+    assert!(message(model.compare()).starts_with("at revision 4, m1 has the hash"));
+
+    // The hash of a member that has missed the compaction equals the stored ones.
+    let mut model = Model::with(&log, |stores| stores[0].drops = Some(4));
+    model.stores[2].records[0] = Some(1);
+    assert!(message(model.compare()).starts_with("at revision 4, m2 has the hash"));
+
+    // Writes begin again during the comparison.
+    for seed in 1..=500 {
+        let mut model = Model::with(&log, |_| {});
+        model.stores[2].records[0] = Some(1);
+        model.traffic = seed;
+        assert!(!matches!(model.compare(), Agreement::Equal { .. }), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_member_that_returns_no_hash_because_of_damage_is_not_equal() {
+    let error = "page 7 is damaged";
+    for log in [then(&[]), then(&[Entry::Compact(4)]), then(&[Entry::DeleteAll])] {
+        let mut model = Model::with(&log, |stores| stores[2].hash_error = Some(error));
+        assert_eq!(model.compare(), unknown(Doubt::Unanswered(error.to_owned())));
+    }
 }
 
 #[test]
