@@ -9,7 +9,7 @@ use client::{Error, Security};
 use connect::{Cause, Defaults, Failure, Session, Target, Variables, has_tls, within};
 use futures::future::join_all;
 use membership::{Member, MemberId};
-use quorum::TEST_DISKS_METADATA;
+use quorum::{Fault, Finding, TEST_DISKS_METADATA};
 use server::bootstrap::{Start, startup_check};
 use server::config::Config;
 use server::reconfig_check::digest::Digest;
@@ -174,9 +174,21 @@ impl Cluster {
 
     /// A linearizable read proves that a voter follows the quorum and applies its entries. A Quorate
     /// member then tests its disks, which an idle member does not use.
+    ///
+    /// A damaged member may reject the read, although it votes and stores entries.
     async fn test_voter(&self, endpoint: &str) -> Result<pb::StatusResponse, Error> {
         let request = pb::MemberListRequest { linearizable: true };
-        let _: pb::MemberListResponse = self.session.call(endpoint, MEMBER_LIST, &request).await?;
+        let read = self.session.call::<pb::MemberListResponse>(endpoint, MEMBER_LIST, &request);
+        match read.await {
+            Ok(_) => self.test_disks(endpoint).await,
+            Err(error @ Error::Status { .. }) if !Cause::of(&error).is_final() => {
+                self.test_disks(endpoint).await.ok().filter(follows_with_damage).ok_or(error)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn test_disks(&self, endpoint: &str) -> Result<pb::StatusResponse, Error> {
         within(self.session.target.command_timeout, async {
             let mut connection = self.session.connect(endpoint).await?;
             connection.set_header(TEST_DISKS_METADATA, "true".try_into().expect("a word"));
@@ -264,6 +276,12 @@ async fn working_security(target: &Target, of_member: &[Certificates]) -> Option
         }
     }
     None
+}
+
+/// Whether the member has a leader, and damage is its only fault.
+fn follows_with_damage(status: &pb::StatusResponse) -> bool {
+    let fault = Fault::of(&Finding::parse_all(&status.errors), false);
+    status.leader != 0 && fault.is_some_and(Fault::is_damage)
 }
 
 fn member(listed: pb::Member) -> Member {

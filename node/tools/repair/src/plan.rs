@@ -13,8 +13,15 @@ use crate::record::Record;
 /// A learner within this many entries of the voters has caught up; they answer at different times.
 const BEHIND_ENTRIES_MAX: u64 = 1000;
 
-/// The space for the new log: a segment, and the next one.
-const LOG_BYTES: u64 = 128_000_000;
+/// The first segment of the new log.
+const SEGMENT_BYTES: u64 = 64_000_000;
+
+/// A database file grows in steps of this size.
+const GROWTH_BYTES: u64 = 16 << 20;
+
+/// The space that the learner needs in addition to the data: its log, its empty database, one step of
+/// the received database, and the reserve below which it rejects a snapshot.
+const OVERHEAD_BYTES: u64 = SEGMENT_BYTES + 2 * GROWTH_BYTES + server::FREE_BYTES_MIN;
 
 /// The member to repair.
 pub(crate) struct Own<'a> {
@@ -52,7 +59,7 @@ pub(crate) enum Log {
 pub(crate) struct Observed {
     pub(crate) id: u64,
     pub(crate) members: Vec<Member>,
-    /// Those of other voters follow a linearizable read.
+    /// Those of other voters follow a linearizable read, unless they report damage.
     pub(crate) answers: Vec<Answer>,
     /// The errors of the other endpoints.
     pub(crate) failures: Vec<String>,
@@ -138,6 +145,8 @@ pub(crate) fn plan(
         Some(old) if Some(old.id.0) == record.old => {
             check_replaceable(own, files)?;
             check_removal(old, cluster)?;
+            // The record may be that of an earlier command.
+            check_space(files, cluster)?;
             Ok(Action::Change(Change::Remove(old.id)))
         }
         // Somebody else has replaced it.
@@ -273,15 +282,20 @@ fn begin(
             corrupt.member
         ));
     }
+    check_space(files, cluster)?;
+    Ok(Action::Begin { old, is_voter: was_voter || listed.is_none_or(|member| !member.is_learner) })
+}
+
+fn check_space(files: &Files, cluster: &Observed) -> Result<(), Obstacle> {
     let database_bytes = cluster.answers.iter().map(|answer| answer.database_bytes).max();
-    let needed = database_bytes.unwrap_or(0).saturating_add(LOG_BYTES);
+    let needed = database_bytes.unwrap_or(0).saturating_add(OVERHEAD_BYTES);
     if files.free_bytes < needed {
-        return refuse(format!(
+        return Err(Obstacle::Refuse(format!(
             "the disk of the data directory has {} free bytes, but the new files need {needed} next to the old ones; free some space, or move the old files to another disk",
             files.free_bytes
-        ));
+        )));
     }
-    Ok(Action::Begin { old, is_voter: was_voter || listed.is_none_or(|member| !member.is_learner) })
+    Ok(())
 }
 
 fn check_removal(old: &Member, cluster: &Observed) -> Result<(), Obstacle> {

@@ -33,7 +33,12 @@ impl World {
         World {
             force: false,
             record: None,
-            files: Files { log, members: members.clone(), is_empty: false, free_bytes: LOG_BYTES },
+            files: Files {
+                log,
+                members: members.clone(),
+                is_empty: false,
+                free_bytes: OVERHEAD_BYTES,
+            },
             cluster: Observed { id: CLUSTER, members, answers, failures: Vec::new() },
         }
     }
@@ -152,6 +157,34 @@ fn nothing_begins_or_is_removed_without_a_healthy_majority() {
                 world.assert_waits("DiskHangs");
             }
         }
+    }
+}
+
+#[test]
+fn a_voter_is_replaced_next_to_a_damaged_one_if_another_is_healthy() {
+    for damage in ["Damaged: page 7", "Diverged: at revision 7"] {
+        let with_errors = |errors: [&[&str]; 2]| {
+            let mut world = World::of(3);
+            for (answer, errors) in world.cluster.answers.iter_mut().zip(errors) {
+                answer.errors = errors.iter().map(|error| (*error).to_owned()).collect();
+            }
+            world
+        };
+        with_errors([&[damage], &[]]).after(&Action::Finish { member: NEW, is_voter: true });
+        with_errors([&[damage], &[damage]]).assert_waits(damage);
+        with_errors([&[damage, "FallsBehind: for 9 s"], &[]]).assert_waits("falls behind");
+    }
+}
+
+#[test]
+fn nothing_is_removed_if_the_learner_would_reject_the_snapshot_for_space() {
+    for has_begun in [false, true] {
+        let mut world = World::of(3);
+        if has_begun {
+            world.step();
+        }
+        world.files.free_bytes = 130_000_000;
+        world.assert_refuses("130000000 free bytes");
     }
 }
 
