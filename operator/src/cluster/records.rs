@@ -169,12 +169,13 @@ pub(crate) fn stored_operation(operation: &Operation) -> crd::Operation {
     stored_operation
 }
 
-const REPLACE_WORDS: [(Replace, &str); 11] = [
+const REPLACE_WORDS: [(Replace, &str); 12] = [
     (Replace::VolumeLost, "VolumeLost"),
     (Replace::NodeGone, "NodeGone"),
     (Replace::NodeSilent, "NodeSilent"),
     (Replace::NotPrepared, "NotPrepared"),
     (Replace::CrashLoop, "CrashLoop"),
+    (Replace::StartHangs, "StartHangs"),
     (Replace::Corrupt, "Corrupt"),
     (Replace::Differs, "Differs"),
     (Replace::ClaimDeleted, "ClaimDeleted"),
@@ -266,6 +267,7 @@ mod tests {
             replace(Replace::NodeSilent),
             replace(Replace::NotPrepared),
             replace(Replace::CrashLoop),
+            replace(Replace::StartHangs),
             replace(Replace::Corrupt),
             replace(Replace::ClaimDeleted),
             replace(Replace::Asked),

@@ -44,6 +44,7 @@ pub(crate) fn pod_facts(pod: &Pod, warning: Option<&String>, now_ms: u64) -> Pod
             .is_some_and(|value| value == "true"),
         phase: pod_phase(pod, now_ms),
         starting: is_starting(pod, now_ms),
+        loading_since_ms: loading_since_ms(pod),
         // A deletion's timestamp is the end of the grace period.
         node_silent: gone_by.is_some_and(|at| at + GONE_AFTER_MS < now_ms)
             || is_given_up_by_its_node(pod),
@@ -66,6 +67,13 @@ fn is_starting(pod: &Pod, now_ms: u64) -> bool {
                 status.started == Some(false) || now_ms < ms(at) + ANSWERS_WITHIN_MS
             })
     })
+}
+
+/// When the member's container began to run, if it has not passed its startup probe since.
+fn loading_since_ms(pod: &Pod) -> Option<u64> {
+    let own = statuses(pod).find(|status| status.name == manifests::CONTAINER)?;
+    let running = own.state.as_ref()?.running.as_ref()?;
+    running.started_at.as_ref().filter(|_| own.started == Some(false)).map(ms)
 }
 
 /// The first container next to the member's that is not ready. Init containers that are always

@@ -402,6 +402,8 @@ pub enum Replace {
     NotPrepared,
     /// Its container exits after each start.
     CrashLoop,
+    /// Its process runs, but does not finish reading or repairing its data.
+    StartHangs,
     /// It reports a damaged database.
     Corrupt,
     /// Its data differ from those of the other members. A voter is replaced only on request then.
@@ -532,6 +534,7 @@ impl Display for Replace {
             Replace::NodeSilent => "whose node does not report",
             Replace::NotPrepared => "whose node does not set up its volume and network",
             Replace::CrashLoop => "which exits after each start",
+            Replace::StartHangs => "which does not finish its start",
             Replace::Corrupt => "whose data is corrupt",
             Replace::Differs => "whose data differs from that of the others",
             Replace::ClaimDeleted => "whose volume claim is being deleted",

@@ -511,6 +511,10 @@ impl SafetyCheck<'_> {
                     down || !reports_damage(object),
                     "a member that reports damage is not restarted",
                 )?;
+                let loads = pod.loading_since_ms.is_some()
+                    && !pod.node_silent
+                    && !matches!(object.probe, Probe::Answered(_));
+                require(down || !loads, "a member that may be repairing itself is not restarted")?;
                 if !self.is_healthy_voter(object) {
                     require(
                         down || !serves,

@@ -357,6 +357,13 @@ pub(crate) fn is_starting(object: &MemberObject) -> bool {
     })
 }
 
+/// Since when its process has been reading its data or repairing its database, before it serves. The
+/// operator cannot distinguish the two, and a restart would begin either of them again.
+pub(crate) fn loading_since_ms(object: &MemberObject) -> Option<u64> {
+    let runs = |pod: &&PodFacts| !pod.node_silent && matches!(pod.phase, PodPhase::Running { .. });
+    pod(object).filter(runs)?.loading_since_ms.filter(|_| answer(object).is_none())
+}
+
 /// Its Pod shows that its process runs or has run. A terminating Pod may never have started.
 fn has_run(object: &MemberObject) -> bool {
     pod(object).is_some_and(|pod| {

@@ -218,6 +218,9 @@ pub struct PodFacts {
     pub phase: PodPhase,
     /// Its member's process has just started, or still reads its data, so it need not answer yet.
     pub starting: bool,
+    /// When its process began, if that runs and has not passed its startup probe: it reads its data,
+    /// or repairs its database.
+    pub loading_since_ms: Option<u64>,
     /// Its node has stopped reporting. The Pod's status is outdated, and its process may still
     /// run.
     pub node_silent: bool,

@@ -5,7 +5,10 @@ use std::time::Duration;
 use quorum::{Fault, Health, MemberId, Step, UnhealthyReason, Verdict};
 
 use super::replacement::reports_difference;
-use super::{Facts, answer, has_usable_volume, is_damaged, is_down, is_starting, is_terminating};
+use super::{
+    Facts, answer, has_usable_volume, is_damaged, is_down, is_starting, is_terminating,
+    loading_since_ms,
+};
 use crate::{AlarmKind, Answer, ClusterMember, MemberObject, Pending, Pod, PodPhase, Probe};
 
 /// A Pod is deleted, created and started within this time, unless something is wrong.
@@ -134,7 +137,8 @@ impl<'a> Facts<'a> {
                     )
             }
         };
-        let comes_back = restarts && is_brief || is_starting(object) && self.data_intact(object);
+        let starts = is_starting(object) && self.data_intact(object) && !self.start_hangs(object);
+        let comes_back = restarts && is_brief || starts;
         settles || comes_back && has_usable_volume(object) && !self.corrupt(object)
     }
 
@@ -146,10 +150,13 @@ impl<'a> Facts<'a> {
     ///
     /// If its data differ, a restart might destroy what can still be read from it. If it reports
     /// damage, it is repairing itself, or cannot: it might not start again, and the quorum may need
-    /// its vote.
+    /// its vote. A member that finds damage at its start repairs itself before it answers.
     pub(crate) fn must_not_restart(&self, object: &MemberObject) -> bool {
         let serves = answer(object).is_some_and(|answer| answer.good_since_ms.is_some());
-        is_damaged(object) || reports_difference(object) || self.corrupt(object) && serves
+        is_damaged(object)
+            || loading_since_ms(object).is_some()
+            || reports_difference(object)
+            || self.corrupt(object) && serves
     }
 
     /// The verdict of `quorum` if it refuses to stop this member. It is not asked about a member that

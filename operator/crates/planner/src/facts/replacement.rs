@@ -2,7 +2,7 @@
 
 use quorum::Cause;
 
-use super::{Facts, PREPARING_MAX_MS, answer, is_damaged, pod};
+use super::{Facts, PREPARING_MAX_MS, answer, is_damaged, loading_since_ms, pod};
 use crate::{MemberObject, Pending, Pod, PodPhase, Replace, Volume, VolumePhase};
 
 /// This many released claims are also left by an ordinary scale-down.
@@ -10,6 +10,10 @@ const RETRIES_WITHOUT_BACKOFF: usize = 2;
 
 /// With the default of ten minutes, a learner is then replaced every 21 hours.
 const DOUBLINGS_MAX: usize = 7;
+
+/// A start that takes this long is evidence against the member. A process that ends sooner is shown as
+/// a crash loop; after ten minutes the kubelet restarts it without a delay, and shows none.
+const LOADING_MAX_MS: u64 = 600_000;
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -147,7 +151,7 @@ impl<'a> Facts<'a> {
 
     /// Evidence that an unhealthy member will not recover by itself.
     fn evidence(&self, object: &MemberObject) -> Option<Replace> {
-        // A member that repairs itself does not answer. Without the alarm writes go on, so it gets time.
+        // Without the alarm writes go on, so a damaged member gets time to repair itself.
         let differs = self.data_differs(object);
         if is_damaged(object) && !differs {
             return Some(Replace::Corrupt);
@@ -171,6 +175,10 @@ impl<'a> Facts<'a> {
             Pod::Present(pod) if pod.node_silent => Some(Replace::NodeSilent),
             Pod::Present(pod) => match pod.phase {
                 PodPhase::CrashLooping { .. } => Some(Replace::CrashLoop),
+                // A new member may be receiving its first data.
+                PodPhase::Running { .. } if started && self.start_hangs(object) => {
+                    Some(Replace::StartHangs)
+                }
                 PodPhase::Pending(Pending::Preparing { since_ms })
                     if self.since(since_ms) >= PREPARING_MAX_MS =>
                 {
@@ -180,6 +188,10 @@ impl<'a> Facts<'a> {
             },
             Pod::Absent | Pod::Unknown => None,
         }
+    }
+
+    pub(super) fn start_hangs(&self, object: &MemberObject) -> bool {
+        loading_since_ms(object).is_some_and(|since_ms| self.since(since_ms) >= LOADING_MAX_MS)
     }
 
     /// For how long there has been evidence against a member. The time starts again after a

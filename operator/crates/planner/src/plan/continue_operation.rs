@@ -3,7 +3,7 @@
 
 use quorum::Step;
 
-use crate::facts::{Replacement, broken, claim_deleted, is_terminating, pod};
+use crate::facts::{Replacement, broken, claim_deleted, is_terminating, loading_since_ms, pod};
 use crate::{
     Action, BlockedChange, ClusterMember, MemberObject, OperationKind, Outcome, Pod, Replace, Role,
     Start, Volume, WaitingOn, Why,
@@ -500,7 +500,9 @@ impl<'a> Planner<'a> {
             return self.finish(Outcome::Preempted);
         }
         self.note_replacement(object);
-        if self.facts.must_not_restart(object) {
+        // The start that this operation has caused is waited for.
+        let has_restarted = !self.facts.outdated(object) && loading_since_ms(object).is_some();
+        if self.facts.must_not_restart(object) && !has_restarted {
             return self.finish(Outcome::Preempted);
         }
         if !self.facts.outdated(object) {

@@ -203,6 +203,51 @@ fn a_damaged_voter_is_not_restarted_for_a_revision() {
     assert_eq!(checked_plan(&observed).action, None);
 }
 
+/// The member has been silent for some minutes, and its process has run for the last ones.
+fn load(observed: &mut Observed, number: usize, silent_minutes: u64, running_minutes: u64) {
+    let since_ms = observed.now_ms - silent_minutes * MINUTE;
+    let loading_since_ms = Some(observed.now_ms - running_minutes * MINUTE);
+    observed.members[number].probe = Probe::Silent { since_ms, failed_since_ms: since_ms };
+    let pod = pod(observed, number);
+    pod.phase = PodPhase::Running { ready: false };
+    pod.starting = true;
+    pod.loading_since_ms = loading_since_ms;
+}
+
+#[test]
+fn a_rollout_does_not_interrupt_a_repair_at_the_start() {
+    let mut observed = World::healthy(3).observe();
+    outdate(&mut observed);
+    load(&mut observed, 2, 5, 5);
+    assert_eq!(checked_plan(&observed).action, None);
+
+    pod(&mut observed, 2).loading_since_ms = None;
+    let Some(Action::RecordOperation { operation, .. }) = checked_plan(&observed).action else {
+        panic!("a silent member that has finished its start is restarted");
+    };
+    observed.recorded.operation = Some(operation);
+    load(&mut observed, 2, 5, 5);
+    let action = checked_plan(&observed).action;
+    assert!(matches!(action, Some(Action::FinishOperation { .. })), "{action:?}");
+
+    // The operation has restarted it already.
+    "r2".clone_into(&mut observed.members[2].revision);
+    "r2".clone_into(&mut pod(&mut observed, 2).revision);
+    assert_eq!(checked_plan(&observed).action, None);
+}
+
+#[test]
+fn a_member_whose_start_hangs_is_replaced() {
+    let mut world = World::healthy(3);
+    world.advance(60 * MINUTE);
+    let mut observed = world.observe();
+    load(&mut observed, 2, 50, 9);
+    assert_eq!(checked_plan(&observed).action, None, "its Pod may have waited for a node");
+    load(&mut observed, 2, 10, 10);
+    let action = checked_plan(&observed).action.expect("the replacement begins").to_string();
+    assert!(action.contains("x-2, which does not finish its start"), "{action}");
+}
+
 #[test]
 fn a_member_that_stays_damaged_is_replaced_after_the_usual_time() {
     let mut observed = World::healthy(3).observe();

@@ -665,6 +665,7 @@ impl World {
                 },
                 node_silent: member.kubelet_dead || member.silent && !member.unobserved,
                 starting: false,
+                loading_since_ms: None,
                 problem: None,
                 unready_sidecar: self
                     .bad_sidecars
