@@ -294,6 +294,17 @@ fn a_member_that_has_withdrawn_without_a_cause_of_its_own_is_not_said_to_have_a_
 }
 
 #[test]
+fn a_damaged_voter_commits_unless_its_log_has_stalled() {
+    for log_is_stalled in [false, true] {
+        let mut endpoints = healthy(&[A, B, C]);
+        diagnose(&mut endpoints, B, &[Cause::Damaged], Service::Isolated);
+        change(&mut endpoints, B, |answer| answer.log_is_stalled = log_is_stalled);
+        kill(&mut endpoints, &[C]);
+        assert_eq!(report(&observed(endpoints)).clusters[0].can_commit, !log_is_stalled);
+    }
+}
+
+#[test]
 fn members_that_are_all_cut_off_need_the_network_and_no_disk() {
     let mut endpoints = healthy(&[A, B, C]);
     for id in [A, B, C] {
