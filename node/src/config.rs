@@ -86,7 +86,7 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
             auth,
             background,
             features,
-            repair: member::repair(given),
+            repair: member::repair(given, [&client_security, &peer_security]),
         },
         discovery,
         listeners,

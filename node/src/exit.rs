@@ -5,7 +5,6 @@
 //! | return from `main`, a panic in it, `process::exit` | [`log::flush`] |
 //! | SIGTERM and SIGINT, once [`Signals`] listens | the member stops in order |
 //! | these two before that, SIGHUP, SIGQUIT, an abort, a fault | [`log::flush`], then the signal ends the process |
-//! | [`start_again`] | [`log::flush`], then the program replaces this process |
 //! | the signals that Go's runtime ignores | nothing |
 //!
 //! The calls go through the C library: it keeps the functions of `atexit` and reserves some signals,
@@ -17,7 +16,6 @@
 
 use std::ffi::{c_int, c_void};
 use std::io;
-use std::os::unix::process::CommandExt as _;
 use std::ptr;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 
@@ -56,9 +54,6 @@ const FATAL: [c_int; 12] = [
     libc::SIGSTKFLT,
 ];
 
-/// A variable by which [`start_again`] informs the new program.
-const STARTED_AGAIN: &str = "QUORATE_STARTED_AGAIN";
-
 /// How long the report of a fault may wait for standard error.
 const REPORT_SECONDS_MAX: u32 = 1;
 
@@ -72,9 +67,6 @@ static REPORTERS: [AtomicUsize; 32] = [const { AtomicUsize::new(0) }; 32];
 static REPORTED: AtomicI32 = AtomicI32::new(0);
 
 static IS_STOP_HANDLED: AtomicBool = AtomicBool::new(false);
-
-/// Whether SIGTERM or SIGINT has arrived, also if the member was already stopping.
-static IS_STOP_REQUESTED: AtomicBool = AtomicBool::new(false);
 
 /// The signals that stop the member in order. A signal that arrives while [`Signals::next`] is not
 /// running is not lost.
@@ -129,43 +121,14 @@ pub(crate) fn prepare() -> io::Result<()> {
     Ok(())
 }
 
-/// Executes this program again with the same arguments, and returns only if that is not possible.
-/// The process keeps its ID, so no supervisor is needed, and no lock, thread or mapping remains.
-pub(crate) fn start_again() -> io::Error {
-    log::flush();
-    IS_STOP_HANDLED.store(false, Ordering::SeqCst);
-    if IS_STOP_REQUESTED.load(Ordering::SeqCst) {
-        return io::Error::other("the member received a signal to stop");
-    }
-    let mut arguments = std::env::args_os();
-    let name = arguments.next().unwrap_or_default();
-    match std::env::current_exe() {
-        Ok(program) => {
-            // After the upgrade of a package, only this link leads to the running program.
-            let program = if program.exists() { program } else { "/proc/self/exe".into() };
-            let mut command = std::process::Command::new(program);
-            command.arg0(name).args(arguments).env(STARTED_AGAIN, "1").exec()
-        }
-        Err(error) => error,
-    }
-}
-
-/// Whether [`start_again`] has started this program.
-pub(crate) fn has_started_again() -> bool {
-    std::env::var_os(STARTED_AGAIN).is_some()
-}
-
 extern "C" fn on_exit() {
     log::flush();
 }
 
 extern "C" fn on_fatal_signal(signal: c_int, info: *mut libc::siginfo_t, context: *mut c_void) {
     // The handler of tokio also calls the one that it has replaced.
-    if matches!(signal, libc::SIGTERM | libc::SIGINT) {
-        IS_STOP_REQUESTED.store(true, Ordering::SeqCst);
-        if IS_STOP_HANDLED.load(Ordering::SeqCst) {
-            return;
-        }
+    if matches!(signal, libc::SIGTERM | libc::SIGINT) && IS_STOP_HANDLED.load(Ordering::SeqCst) {
+        return;
     }
     log::flush();
     let reporter = REPORTERS[signal as usize].load(Ordering::SeqCst);

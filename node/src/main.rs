@@ -147,16 +147,6 @@ fn member(arguments: &[String]) -> ExitCode {
             log::to_stderr(&format!("quorate: {reason}"));
             ExitCode::SUCCESS
         }
-        Ok(Stopped::ForRepair(reason)) => {
-            tracing::warn!(reason, "the member starts again to repair its database");
-            let error = exit::start_again();
-            // The log has ended.
-            let _ = writeln!(
-                std::io::stderr(),
-                "quorate: {reason}. Its next start repairs the database; it does not start again by itself: {error}"
-            );
-            ExitCode::FAILURE
-        }
         Err(error) => {
             tracing::error!(error = format!("{error:#}"), "the member has stopped with an error");
             log::to_stderr(&format!("quorate: {error:#}"));

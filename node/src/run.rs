@@ -12,12 +12,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use platform::{Disk, RealClock, RealDisk};
 use rpc::Serves;
+use server::Member;
 use server::background::corrupt;
 use server::bootstrap::{self, Bootstrapped, Start, startup_check};
 use server::member::removed_member;
-use server::repair::{self, Repair};
+use server::repair::Repair;
 use server::start::{Running, Surroundings};
-use server::{Damage, Member};
 use tls::Listener;
 use tokio::runtime::{Builder, Runtime};
 
@@ -47,8 +47,6 @@ pub(crate) enum Stopped {
     BySignal,
     /// It is not in the cluster any more; with the message for the user.
     Removed(String),
-    /// Its database is damaged, and the next start repairs it; with the error.
-    ForRepair(String),
 }
 
 /// The audit log, which is closed on every way out of [`run`].
@@ -100,12 +98,7 @@ pub(crate) fn run(mut config: Config) -> Result<Stopped> {
     let member = &config.member;
     let restart = matches!(start, Start::Restart);
     let bootstrapped = if restart {
-        let repair = Repair {
-            disk: &surroundings.disk,
-            config: member,
-            peer_listeners: &peers,
-            identities: [&config.client_security.settings, &config.peer_security.settings],
-        };
+        let repair = Repair { disk: &surroundings.disk, config: member, peer_listeners: &peers };
         repair.restart(&peers_runtime)
     } else {
         bootstrap::bootstrap(&surroundings.disk, member, start)
@@ -132,9 +125,8 @@ pub(crate) fn run(mut config: Config) -> Result<Stopped> {
         && member.features.initial_corrupt_check
         && let Err(error) = peers_runtime.block_on(corrupt::initial_check(&running.member))
     {
-        let damage = running.member.repairable_damage();
         stop_threads(running, peers_runtime);
-        return after_failure(surroundings.disk.as_ref(), member, damage, error);
+        return Err(error);
     }
     drop(starting);
     let servers =
@@ -150,29 +142,12 @@ pub(crate) fn run(mut config: Config) -> Result<Stopped> {
         Err(_) => peers_runtime.block_on(vote_if_removed(&running.member, &mut signals)),
     };
     let is_removed = running.member.lifecycle.stops_for_removal();
-    let damage = running.member.repairable_damage();
     stop_threads(running, peers_runtime);
     match reason {
         Ok(()) => Ok(Stopped::BySignal),
         Err(reason) if is_removed => after_removal(reason, advice),
-        Err(reason) => {
-            after_failure(surroundings.disk.as_ref(), member, damage, with_advice(reason, advice))
-        }
+        Err(reason) => Err(with_advice(reason, advice)),
     }
-}
-
-/// Requests a repair from the next start, if the member has found damage.
-fn after_failure(
-    disk: &dyn Disk,
-    config: &server::config::Config,
-    damage: Option<Damage>,
-    error: anyhow::Error,
-) -> Result<Stopped> {
-    let Some(damage) = damage else { return Err(error) };
-    if let Err(reason) = repair::request(disk, config, &damage) {
-        bail!("{error:#}. The automatic repair cannot be requested: {reason}");
-    }
-    Ok(Stopped::ForRepair(format!("{error:#}")))
 }
 
 /// Transfers the leadership, rejects new connections, and waits for the open requests.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use server::bootstrap::progress;
 use tls::{Listener, Remote, Serving, Socket};
@@ -70,7 +70,7 @@ async fn serve(listener: Listener) -> io::Result<()> {
 
 async fn serve_connection(listener: &Serving, socket: Socket, remote: Remote) -> Option<()> {
     let stream = listener.port.open(socket, remote, |socket| socket).await?.stream;
-    let service = service_fn(|request| std::future::ready(Ok::<_, Infallible>(respond(&request))));
+    let service = service_fn(|_| std::future::ready(Ok::<_, Infallible>(respond())));
     let connection = http1::Builder::new()
         // The next request needs a new connection, which reaches the member after its start.
         .keep_alive(false)
@@ -81,15 +81,10 @@ async fn serve_connection(listener: &Serving, socket: Socket, remote: Remote) ->
     connection.await.ok()
 }
 
-fn respond<B>(request: &Request<B>) -> Response<String> {
+fn respond() -> Response<String> {
     let body = serde_json::json!({"health": "false", "message": progress()});
     let mut response = Response::new(body.to_string());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    let is_livez = request.method() == Method::GET && request.uri().path().starts_with("/livez");
-    // The kubelet has not seen this start, so it would kill the member in the middle of its repair.
-    let is_alive = is_livez && crate::exit::has_started_again();
-    if !is_alive {
-        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
-    }
+    *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     response
 }

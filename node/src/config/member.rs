@@ -294,10 +294,11 @@ pub(super) fn background(
 }
 
 /// The search for damage, and its repair.
-pub(super) fn repair(given: &Given) -> Repair {
+pub(super) fn repair(given: &Given, ports: [&Security; 2]) -> Repair {
     Repair {
         is_enabled: given.bool("auto-repair"),
         scrub_interval: given.duration("scrub-interval"),
+        identities: ports.map(|port| port.settings.clone()).into(),
     }
 }
 

@@ -93,6 +93,7 @@ use real_backend::{Applied, CONSISTENT_INDEX_KEY, Options, TERM_KEY};
 
 use crate::backend_source::bucket::Bucket;
 use crate::backend_source::committer::Committer;
+use crate::backend_source::coverage::CoverStep;
 use crate::backend_source::defragment::Defragmented;
 use crate::backend_source::error::Error;
 use crate::backend_source::replaced::ReplacedFile;

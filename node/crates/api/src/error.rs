@@ -208,7 +208,8 @@ errors! {
     /// Only Quorate, and only before a handler runs. The text is grpc-go's, for a call that it has not
     /// sent; after it, etcd's Go client repeats even a write.
     NotExecuted, Unavailable, "there is no connection available";
-    /// Only Quorate: the call needs bytes that do not match their checksum.
+    /// Only Quorate: the call needs bytes that do not match their checksum. A write that fails
+    /// with it is executed by the other members.
     Damaged, Unavailable,
         "quorate: the database of this member is damaged; use another endpoint, and see the member's log";
     NotSupportedForLearner, FailedPrecondition, "etcdserver: rpc not supported for learner";

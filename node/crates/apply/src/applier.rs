@@ -3,11 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::etcdserverpb::InternalRaftRequest;
 use auth::Auth;
 use backend::{Applied, Backend, Writer};
+use bytes::Bytes;
 use lease::{KeyMove, LeaseId, Lessor};
 use membership::{Cluster, MemberId, Membership, Version};
 use mvcc::{Indexed, Mvcc, MvccWriter};
+use prost::Message as _;
 use raftpb::{Entry, EntryType};
 
 use crate::quota::Quota;
@@ -120,6 +123,38 @@ impl Applier {
         Ok(())
     }
 
+    /// [`Applier::replace`] with the database and the index of another applier, which has no readers.
+    ///
+    /// # Errors
+    /// As [`Applier::replace`].
+    pub fn continue_as(&mut self, other: Applier) -> Result<(), Fatal> {
+        let Ok(ids) = other.lessor.leases(|_| Ok::<(), std::convert::Infallible>(()));
+        let mut leases = Vec::new();
+        for id in ids {
+            other.lessor.with_keys(id, |keys| {
+                leases.extend(keys.map(|key| (Bytes::copy_from_slice(key), id.0)));
+            });
+        }
+        let indexed = other.mvcc.into_indexed(leases).expect("the other store has no readers");
+        self.replace(indexed, other.writer)
+    }
+
+    /// For a member that cannot apply entries any more: follows a change of the membership in memory, and
+    /// fails any other request. It ends no entry, so nothing more is committed.
+    ///
+    /// # Errors
+    /// This member must stop.
+    pub fn pass_over(&mut self, entry: &Entry) -> Result<Outcome, Fatal> {
+        let mut outcome = Outcome { index: entry.index, term: entry.term, ..Outcome::default() };
+        if entry.entry_type() != EntryType::EntryNormal {
+            self.apply_conf_change(entry, &mut outcome)?;
+        } else if let Ok(request) = InternalRaftRequest::decode(entry.data.clone()) {
+            outcome.request_id = request.header.map_or(request.id, |header| header.id);
+            outcome.result = Some(Err(api::Error::Damaged));
+        }
+        Ok(outcome)
+    }
+
     /// Applies one committed entry. Entries must come in the order of their index, without gaps;
     /// those that the database has already applied are skipped.
     ///
@@ -127,7 +162,7 @@ impl Applier {
     /// no client reads are not computed. `now` is used for the expiry of leases on the leader.
     ///
     /// # Errors
-    /// This member must stop, and must not commit any part of the entry.
+    /// This member must give up this state, and must not commit any part of the entry.
     pub fn apply_entry(
         &mut self,
         entry: &Entry,
@@ -156,11 +191,7 @@ impl Applier {
             return Ok(outcome);
         }
         if is_conf_change {
-            let writer = &mut self.writer;
-            let (request_id, result) =
-                self.cluster.update(|membership| conf::apply(membership, entry, writer))?;
-            outcome.request_id = request_id;
-            outcome.conf_change = Some(Box::new(result));
+            self.apply_conf_change(entry, &mut outcome)?;
         } else if entry.data.is_empty() {
             outcome.hints = Hints { first_in_term: true, ..Hints::default() };
         } else {
@@ -169,6 +200,15 @@ impl Applier {
         // Also for an entry that changed nothing: it must not be applied again.
         self.writer.end_entry(entry.index, entry.term);
         Ok(outcome)
+    }
+
+    fn apply_conf_change(&mut self, entry: &Entry, outcome: &mut Outcome) -> Result<(), Fatal> {
+        let writer = &mut self.writer;
+        let (request_id, result) =
+            self.cluster.update(|membership| conf::apply(membership, entry, writer))?;
+        outcome.request_id = request_id;
+        outcome.conf_change = Some(Box::new(result));
+        Ok(())
     }
 
     /// The last applied entry.

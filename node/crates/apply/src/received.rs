@@ -10,7 +10,7 @@ use crate::{Alarms, Fatal};
 /// returns the membership.
 ///
 /// A member gives up its own database only for one that it can use: the file of a healthy
-/// leader may be damaged too, and bbolt's format has no checksums.
+/// leader may be damaged too.
 ///
 /// # Errors
 /// The error with which the member would have to stop if it had installed the database.

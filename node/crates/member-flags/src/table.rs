@@ -61,7 +61,7 @@ pub const FLAGS: &[Flag] = flags! {
     "memory-mlock" Bool, "false", Since(6), Local, Extra, "Lock the database in memory, so that reads never wait for the disk.";
     "feature-gates" Text, "", Since(6), Shared, Matching("([A-Za-z]+=(true|false)(,|$))*"), "A set of key=value pairs that describe server level feature gates.";
     "auto-defrag" Bool, "true", Never, Local, Field("autoDefrag"), "Defragment the database while serving when much of it is free or it nears its quota. The quota then limits the part in use, not the file.";
-    "auto-repair" Bool, "true", Never, Local, Extra, "Replace a damaged database by that of a peer, if the log is intact and the other members are a healthy majority.";
+    "auto-repair" Bool, "true", Never, Local, Extra, "Replace a damaged database by that of a peer, if the log is intact.";
     "repair-diverged" Bool, "false", Never, Local, Extra, "No effect: a member whose hash differs from that of a majority keeps its database.";
     "scrub-interval" Duration, "24h", Never, Local, Extra, "Time between two slow passes that search the database for damage and compare the hashes of the members (0 turns them off).";
     "auto-withdraw" Bool, "true", Never, Local, Extra, "Send clients to the other members while this one is cut off or falls behind, and those may do better.";

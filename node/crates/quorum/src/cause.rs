@@ -57,7 +57,7 @@ causes! {
     DiskHangs, Degraded, "repair or replace the disk, and restart or remove no other member meanwhile";
     DiskFails, Degraded, "free space on the disk, or repair it";
     DiskSlow, Degraded, "find out what else uses the disk, or move the member to a faster one";
-    Damaged, Degraded, "make the other members healthy; unless it then repairs itself, replace this member";
+    Damaged, Degraded, "it repairs itself from any intact member; if this lasts, its log has the reason and the damaged keys";
     Diverged, Degraded, "compare the keys of the members before you replace one, because the majority can be wrong";
     Repaired, Warning, "check the disk and the memory of this machine, then delete that file";
     PacketLoss, Warning, "check the links, the MTU and the firewall between the members";

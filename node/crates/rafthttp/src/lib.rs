@@ -102,7 +102,7 @@ pub use config::{ClusterId, Config, Limits, Timeouts};
 pub use error::Error;
 pub use peer_client::{PeerClient, Versions};
 pub use probe::Probe;
-pub use repair::{RepairPort, Transfer};
+pub use repair::{RepairInbox, RepairPort, Transfer};
 pub use slow_transfer::logging_slow_transfer;
 pub use stats::{StatsView, TransfersView};
 pub use traits::{

@@ -1,4 +1,4 @@
-//! The peer port of a member that waits for a database to repair its own.
+//! The reception of a database for a repair, by a member that runs or by one that cannot start.
 //!
 //! No route returns a database. The member asks a peer for one, with a random token, and the peer
 //! posts the token and the database to the URL that the membership has for that member. So only a
@@ -6,6 +6,7 @@
 //!
 //! The path is not that of raft's snapshots: a member that runs must not step such a transfer.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,15 +22,24 @@ use tokio::time::timeout;
 
 use crate::config::{ClusterId, Timeouts};
 use crate::listener::serve_single_requests;
-use crate::request::next_piece;
+use crate::request::{next_piece, number_in};
 use crate::response::{Answer, empty, text, with_cluster_id};
+use crate::version::header;
 
 pub(crate) const DATABASE_PATH: &str = "/quorate/repair/database";
+
+/// Further URLs that peers announce are ignored.
+const ANNOUNCED_URLS_MAX: usize = 32;
+
+/// Accepts the database that this member has requested. Cheap to clone.
+#[derive(Clone)]
+pub struct RepairInbox(Arc<Shared>);
 
 /// Serves the peer port until it is dropped. It closes a connection at any other request than a
 /// database, as a member does that has not started yet.
 pub struct RepairPort {
-    shared: Arc<Shared>,
+    inbox: RepairInbox,
+    announced: Arc<Mutex<BTreeSet<String>>>,
     _listeners: JoinSet<()>,
 }
 
@@ -51,21 +61,38 @@ pub struct Transfer {
 impl RepairPort {
     /// Starts to serve in the current runtime.
     pub fn open(cluster_id: ClusterId, timeouts: Timeouts, listeners: Vec<Serving>) -> RepairPort {
-        let shared = Arc::new(Shared { cluster_id, timeouts, expected: Mutex::default() });
+        let inbox = RepairInbox::new(cluster_id, timeouts.clone());
+        let announced: Arc<Mutex<BTreeSet<String>>> = Arc::default();
         let mut tasks = JoinSet::new();
         for listener in listeners {
-            let timeouts = shared.timeouts.clone();
-            let shared = shared.clone();
-            let respond = move |request| answer(shared.clone(), request);
-            tasks.spawn(serve_single_requests(listener, timeouts, respond));
+            let inbox = inbox.clone();
+            let announced = announced.clone();
+            let respond = move |request| answer(inbox.clone(), announced.clone(), request);
+            tasks.spawn(serve_single_requests(listener, timeouts.clone(), respond));
         }
-        RepairPort { shared, _listeners: tasks }
+        RepairPort { inbox, announced, _listeners: tasks }
+    }
+
+    /// The inbox of this port.
+    pub fn inbox(&self) -> RepairInbox {
+        self.inbox.clone()
+    }
+
+    /// The peer URLs of the members of this cluster that have dialled this port.
+    pub fn announced_urls(&self) -> Vec<String> {
+        self.announced.lock().iter().cloned().collect()
+    }
+}
+
+impl RepairInbox {
+    pub(crate) fn new(cluster_id: ClusterId, timeouts: Timeouts) -> RepairInbox {
+        RepairInbox(Arc::new(Shared { cluster_id, timeouts, expected: Mutex::default() }))
     }
 
     /// Accepts one database with this token from now on, and none with an earlier one.
     pub fn expect(&self, token: u64) -> oneshot::Receiver<Transfer> {
         let (sender, receiver) = oneshot::channel();
-        *self.shared.expected.lock() = Some((token, sender));
+        *self.0.expected.lock() = Some((token, sender));
         receiver
     }
 }
@@ -88,10 +115,29 @@ impl Transfer {
 }
 
 /// An error closes the connection without a response.
-async fn answer(shared: Arc<Shared>, request: Request<Incoming>) -> io::Result<Answer> {
-    if request.uri().path() != DATABASE_PATH {
-        return Err(io::ErrorKind::ConnectionRefused.into());
+async fn answer(
+    inbox: RepairInbox,
+    announced: Arc<Mutex<BTreeSet<String>>>,
+    request: Request<Incoming>,
+) -> io::Result<Answer> {
+    if request.uri().path() == DATABASE_PATH {
+        return receive(&inbox, request).await;
     }
+    let headers = request.headers();
+    if number_in(headers, header::CLUSTER_ID) == Some(inbox.0.cluster_id.0)
+        && let Some(Ok(urls)) = headers.get(header::PEER_URLS).map(|urls| urls.to_str())
+    {
+        let mut announced = announced.lock();
+        let room = ANNOUNCED_URLS_MAX.saturating_sub(announced.len());
+        announced
+            .extend(urls.split(',').filter(|url| !url.is_empty()).take(room).map(str::to_owned));
+    }
+    Err(io::ErrorKind::ConnectionRefused.into())
+}
+
+/// Passes the body to the caller of [`RepairInbox::expect`], if it has the token.
+pub(crate) async fn receive(inbox: &RepairInbox, request: Request<Incoming>) -> io::Result<Answer> {
+    let RepairInbox(shared) = inbox;
     let mut body = request.into_body();
     let time_limit = shared.timeouts.read;
     let (token, first) = timeout(time_limit, read_token(&mut body, time_limit)).await??;

@@ -15,6 +15,7 @@ use servemux::Found;
 use crate::member_api::MemberApi;
 use crate::peers::Peers;
 use crate::raft_intake::{self, RaftIntake};
+use crate::repair::{self, RepairInbox};
 use crate::request::number_in;
 use crate::response::{Answer, PeerBody, text};
 use crate::sender::{OTHER_MEMBER, Sender};
@@ -25,13 +26,19 @@ pub(crate) struct Server {
     peers: Arc<Peers>,
     intake: RaftIntake,
     member_api: MemberApi,
+    pub(crate) repair_inbox: RepairInbox,
     /// Requests by the status of their rejection. A server only sends a few different statuses.
     rejected: Mutex<BTreeMap<u16, u64>>,
 }
 
 impl Server {
-    pub(crate) fn new(peers: Arc<Peers>, intake: RaftIntake, member_api: MemberApi) -> Server {
-        Server { peers, intake, member_api, rejected: Mutex::default() }
+    pub(crate) fn new(
+        peers: Arc<Peers>,
+        intake: RaftIntake,
+        member_api: MemberApi,
+        repair_inbox: RepairInbox,
+    ) -> Server {
+        Server { peers, intake, member_api, repair_inbox, rejected: Mutex::default() }
     }
 
     /// The number of rejected requests, by HTTP status.
@@ -71,6 +78,9 @@ impl Server {
             "/members" => api.members(request.method()),
             "/quorate/membership" => api.membership(request).await,
             "/quorate/repair" => api.repair(request).await,
+            repair::DATABASE_PATH => repair::receive(&self.repair_inbox, request)
+                .await
+                .unwrap_or_else(|error| text(StatusCode::BAD_REQUEST, &error.to_string())),
             "/quorate/disks" => api.test_disks(request.method()).await,
             "/members/hashkv" => api.hash_kv(request).await,
             "/leases" | "/leases/internal" => api.leases(request).await,

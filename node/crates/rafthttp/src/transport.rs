@@ -86,10 +86,11 @@ impl Transport {
         );
         let member_api =
             MemberApi { api, cluster_id: config.cluster_id, read_timeout: timeouts.read };
+        let repair_inbox = repair::RepairInbox::new(config.cluster_id, timeouts.clone());
         let peer_port = Arc::new(PeerPort {
             config: config.clone(),
             peers: peers.clone(),
-            server: Server::new(peers.clone(), intake, member_api),
+            server: Server::new(peers.clone(), intake, member_api, repair_inbox),
             connection_permits: Arc::new(Semaphore::new(config.limits.connections_max)),
             workers: workers.clone(),
         });
@@ -208,7 +209,12 @@ impl Handle {
         self.parts.term.send_replace(term);
     }
 
-    /// Sends a database to the [`crate::RepairPort`] of a member, with the token of its request. Raft
+    /// Receives the databases that this member requests for its repair.
+    pub fn repair_inbox(&self) -> repair::RepairInbox {
+        self.parts.peer_port.server.repair_inbox.clone()
+    }
+
+    /// Sends a database to the [`crate::RepairInbox`] of a member, with the token of its request. Raft
     /// is not involved.
     ///
     /// # Errors

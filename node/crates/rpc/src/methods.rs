@@ -30,7 +30,7 @@ use crate::call::rules::Basis::{CaughtUp, Current, Own};
 use crate::call::rules::Needs::{self, CheckedByHandler, Nothing, Root, User};
 use crate::call::rules::Rules;
 use crate::call::withdrawal::WhileWithdrawn::{
-    Explained, NotExecuted, NotExecutedByFollower, Served,
+    Explained, NotExecuted, NotExecutedByFollower, Served, ServedIfIntact,
 };
 use crate::handlers::{auth, cluster, election, kv, lease, lock, maintenance, usage, watch};
 use crate::method::{Kind, METHODS_CAPACITY, Method};
@@ -102,7 +102,7 @@ methods! {
                 audit: subjects::range,
                 needs: |_| CheckedByHandler, served_by_learner: |range| range.serializable,
                 span: spans::range,
-                while_withdrawn: |range| if range.serializable { Served } else { Explained };
+                while_withdrawn: |range| if range.serializable { ServedIfIntact } else { Explained };
             "Put" at "/v3/kv/put": unary(pb::PutRequest) => kv::put,
                 audit: subjects::put,
                 needs: |_| CheckedByHandler, is_write: |_| true, span: spans::put;
@@ -113,7 +113,7 @@ methods! {
                 span: spans::txn,
                 while_withdrawn: |txn| {
                     let is_local = apply::is_read_only(txn) && apply::is_serializable(txn);
-                    if is_local { Served } else { NotExecuted }
+                    if is_local { ServedIfIntact } else { NotExecuted }
                 };
             "DeleteRange" at "/v3/kv/deleterange":
                 unary(pb::DeleteRangeRequest) => kv::delete_range,
@@ -125,7 +125,7 @@ methods! {
             "RangeStream": server_stream(pb::RangeRequest) => kv::range_stream,
                 audit: subjects::range,
                 needs: |_| CheckedByHandler, span: spans::range_stream,
-                while_withdrawn: |range| if range.serializable { Served } else { Explained };
+                while_withdrawn: |range| if range.serializable { ServedIfIntact } else { Explained };
         }
         // Here and in `LeaseKeepAlive`, the handler audits each request on the stream.
         "etcdserverpb.Watch" {

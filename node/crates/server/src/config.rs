@@ -185,6 +185,9 @@ pub struct Repair {
     pub is_enabled: bool,
     /// `--scrub-interval`; zero: off
     pub scrub_interval: Duration,
+    /// The TLS settings of this member's ports. One of them may be accepted by the client port of a
+    /// peer that runs etcd.
+    pub identities: Vec<tls::Settings>,
 }
 
 /// The gates of `--feature-gates` that have an effect.
@@ -344,6 +347,11 @@ impl Storage {
     pub fn database_path(&self) -> PathBuf {
         self.snap_dir().join("db")
     }
+
+    /// The damaged database that a repair or a snapshot has replaced.
+    pub(crate) fn kept_database_path(&self) -> PathBuf {
+        self.snap_dir().join("db.broken")
+    }
 }
 
 impl Default for Storage {
@@ -394,7 +402,11 @@ impl Default for Auth {
 
 impl Default for Repair {
     fn default() -> Self {
-        Self { is_enabled: true, scrub_interval: Duration::from_secs(24 * 3600) }
+        Self {
+            is_enabled: true,
+            scrub_interval: Duration::from_secs(24 * 3600),
+            identities: Vec::new(),
+        }
     }
 }
 

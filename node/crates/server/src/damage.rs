@@ -1,69 +1,15 @@
-//! Damage of the database, and which errors prove it.
+//! Which errors prove that the database is damaged, and what a person is to do about it.
 //!
 //! An error of the disk proves none: the file may be intact, and another one would be on the same disk.
 
+use std::collections::BTreeSet;
+
+use membership::Member;
+
 use crate::config::Config;
 
-/// What is wrong with a database.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Damage {
-    /// A page or a record is invalid or missing.
-    Structure(String),
-    /// The file is valid, but its hash alone differs from that of a majority. This proves
-    /// nothing: the others may have copies of one damaged database.
-    Diverged(String),
-}
-
-impl Damage {
-    /// What was seen.
-    pub(crate) fn text(&self) -> &str {
-        match self {
-            Damage::Structure(text) | Damage::Diverged(text) => text,
-        }
-    }
-
-    /// The damage that a comparison of the key index with the records has found.
-    pub(crate) fn of_difference(difference: &mvcc::Difference) -> Option<Damage> {
-        let records = difference.contradictions;
-        let text = format!("the key index differs from the database in {records} records");
-        (records > 0).then_some(Damage::Structure(text))
-    }
-
-    /// The finding that reports it.
-    pub(crate) fn cause(&self) -> health::Cause {
-        match self {
-            Damage::Structure(_) => health::Cause::Damaged,
-            Damage::Diverged(_) => health::Cause::Diverged,
-        }
-    }
-
-    /// Whether it is proven, and the flags allow its repair.
-    pub(crate) fn may_be_repaired(&self, config: &Config) -> bool {
-        // A start with `--force-new-cluster` removes the peers, so it must not repeat itself.
-        config.repair.is_enabled
-            && !config.cluster.force_new_cluster
-            && matches!(self, Damage::Structure(_))
-    }
-}
-
-/// Whether an error of the file proves damage.
-pub(crate) fn is_in_file(error: &backend::Error) -> bool {
-    use backend::Error::{BadMeta, DamagedPage, NotBolt, Truncated};
-    matches!(error, NotBolt { .. } | BadMeta { .. } | Truncated { .. } | DamagedPage { .. })
-}
-
-/// Whether an error of the key-value store proves damage.
-pub(crate) fn is_in_store(error: &mvcc::Error) -> bool {
-    use mvcc::Error;
-    match error {
-        Error::Compacted | Error::Future | Error::TooLarge => false,
-        Error::MalformedRecordKey { .. }
-        | Error::MalformedRecord { .. }
-        | Error::MissingRecord { .. }
-        | Error::MalformedMeta { .. } => true,
-        Error::Backend(error) => is_in_file(error),
-    }
-}
+/// A message names this many damaged pages; `quorate util check` has the others.
+const NAMED_PAGES_MAX: usize = 10;
 
 /// Whether an error of the stored members proves damage. Valid members that do not belong to the log
 /// do not: a person has mixed the files of two clusters.
@@ -80,8 +26,8 @@ pub(crate) fn is_in_members(error: &membership::Error) -> bool {
 pub(crate) fn is_in_state(error: &apply::Fatal) -> bool {
     use apply::Fatal;
     match error {
-        Fatal::Mvcc { error, .. } => is_in_store(error),
-        Fatal::Backend(error) | Fatal::Auth(auth::Error::Backend(error)) => is_in_file(error),
+        Fatal::Mvcc { error, .. } => error.is_damage(),
+        Fatal::Backend(error) | Fatal::Auth(auth::Error::Backend(error)) => error.is_damage(),
         Fatal::Lease(lease::Error::Backend(text)) => is_damaged_page(text),
         Fatal::Membership(error) => is_in_members(error),
         Fatal::Lease(lease::Error::Damaged { .. })
@@ -96,32 +42,45 @@ fn is_damaged_page(text: &str) -> bool {
     text.contains(" is damaged: page ")
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_damaged_page_is_damage_in_every_store_and_an_error_of_the_disk_is_not() {
-        let page = || backend::Error::DamagedPage {
-            file: "db".into(),
-            page: 7,
-            page_size: 4096,
-            what: "flags 0".to_owned(),
-        };
-        let disk = || backend::Error::Io {
-            path: "db".into(),
-            action: "read",
-            source: std::io::ErrorKind::Other.into(),
-        };
-        let stores: [fn(backend::Error) -> apply::Fatal; 4] = [
-            |error| apply::Fatal::Mvcc { index: 1, error: error.into() },
-            |error| auth::Error::from(error).into(),
-            |error| lease::Error::Backend(error.to_string()).into(),
-            |error| membership::Error::Backend(error.to_string()).into(),
-        ];
-        for store in stores {
-            assert!(is_in_state(&store(page())));
-            assert!(!is_in_state(&store(disk())));
-        }
+/// The damaged pages with their keys. It is for the log and the exit, and not for a finding, which
+/// clients without any permission can read.
+pub(crate) fn named_keys(report: &backend::Report) -> String {
+    let mut lines = mvcc::describe_damage(report);
+    if lines.len() > NAMED_PAGES_MAX {
+        lines.truncate(NAMED_PAGES_MAX);
+        lines.push("and more, which `quorate util check` lists".to_owned());
     }
+    lines.join("; ")
+}
+
+/// The message of a member that cannot go on with its damaged database. `reason`: why it is not
+/// repaired.
+pub(crate) fn exit_message(
+    config: &Config,
+    damage: &str,
+    report: Option<&backend::Report>,
+    reason: &str,
+) -> String {
+    let keys = report.filter(|report| report.damaged_count > 0).map(named_keys);
+    let keys = keys.map_or_else(String::new, |keys| format!(" Damaged: {keys}."));
+    let database = config.storage.database_path();
+    format!(
+        "{damage}.{keys} The automatic repair has failed: {reason}. If another member has an intact database, start it and then this member, or replace this member by running `quorate repair --force` with its settings. If not, keep {}, and restore a backup with `quorate-backup restore` or `etcdutl snapshot restore`; docs/on-call/repair.md also shows how to go on without a backup",
+        database.display()
+    )
+}
+
+/// Checks the members in the database of a peer, from which raft takes its configuration.
+pub(crate) fn check_same_members<'a>(
+    stored: impl IntoIterator<Item = &'a Member>,
+    expected: impl IntoIterator<Item = &'a Member>,
+) -> Result<(), String> {
+    let role = |member: &'a Member| {
+        (member.id, member.is_learner, member.peer_urls.iter().collect::<BTreeSet<_>>())
+    };
+    let stored: BTreeSet<_> = stored.into_iter().map(role).collect();
+    if stored == expected.into_iter().map(role).collect() {
+        return Ok(());
+    }
+    Err("its database lists other members, roles or peer URLs than the cluster: the membership is changing, or etcd 3.5 has not stored a change".to_owned())
 }

@@ -14,7 +14,7 @@
 //! - [`loops`]: the threads raft loop, WAL writer, applier and committer, and the raft clients.
 //! - [`reconfig_check`]: the strict check of membership changes, which raft calls on the leader.
 //! - [`peers`]: requests and raft messages to and from other members.
-//! - [`repair`]: replaces a damaged database by that of a peer, before the member starts.
+//! - [`repair`]: replaces a damaged database by that of a peer.
 //! - [`member`]: the operations that clients and peers request, such as proposals, lease renewals,
 //!   membership changes and downgrades.
 //! - [`background`]: tasks for the cluster version, expired leases, compactions, corruption checks.
@@ -47,7 +47,6 @@ mod v2_keys;
 mod version_hold;
 
 pub use self::metrics::process::{count_dropped_log_lines, observe_log};
-pub use damage::Damage;
 pub use health::signs::LogOutput;
 pub use loops::raft_client::RaftClient;
 pub use member::{Member, from_mvcc};

@@ -38,6 +38,7 @@ use crate::loops::applier::ApplierLoop;
 use crate::loops::applier::compaction::{Compaction, CompactionPace};
 use crate::loops::applier::inbox::ApplierInbox;
 use crate::loops::applier::publisher::Publisher;
+use crate::loops::applier::replacement::Replacements;
 use crate::loops::applier::storage_version::StorageVersion;
 use crate::loops::background_pool::BackgroundPool;
 use crate::loops::committer::{self, CommitterThread};
@@ -61,6 +62,7 @@ use crate::peers::inbound::Inbound;
 use crate::peers::outbound::RaftOutbound;
 use crate::peers::snapshots::ReceivedSnapshots;
 use crate::reconfig_check::{self, ReconfigChecker};
+use crate::repair::{self, running::Repairer};
 use crate::state::health::HealthState;
 use crate::state::peer_diagnostics::PeerDiagnostics;
 use crate::state::progress::RaftProgress;
@@ -139,7 +141,11 @@ pub fn start(
     let needs_snapshot = applier.log_needs_snapshot(&recovered.entries);
     crate::v2_keys::take_over(surroundings.disk.as_ref(), &config.storage);
 
-    let shared = Shared::new(id, cluster_id, &config, &applier, &recovered, surroundings)?;
+    let shared = Shared::new(id, cluster_id, &config, &applier, &recovered, &wal, surroundings)?;
+    let files = repair::files::Files::new(surroundings.disk.as_ref(), &config.storage);
+    if let Some(finding) = files.stored_finding() {
+        shared.state.get().set_finding(finding);
+    }
     let checker = reconfig_checker(&config.cluster, &config.raft, &shared);
     let node = raft_node(&config.raft, id, recovered, &checker)?;
 
@@ -190,6 +196,16 @@ pub fn start(
         changes,
     )?;
     checker.set_transport(peers.handle());
+    let parts = repair::running::Parts {
+        id,
+        cluster: ClusterId(cluster_id),
+        inbox: peers.handle().repair_inbox(),
+        databases: received.clone(),
+        replacements: shared.replacements.clone(),
+        applier: shared.applier_inbox.clone(),
+        progress: shared.progress.clone(),
+    };
+    let repairer = Repairer::new(&config, &surroundings.disk, parts);
     let raft_loop = start_raft_loop(&config.raft, &shared, node, &peers, wal_reader, received)?;
 
     let cache_files = Files::new(surroundings.disk.clone(), config.storage.clone());
@@ -202,7 +218,7 @@ pub fn start(
     }
     shared.runtime.spawn(shared.own_client.clone().run());
     if !was_removed {
-        background::start(&member, &shared.own_client, no_space, forwarded_changes);
+        background::start(&member, &shared.own_client, no_space, forwarded_changes, repairer);
     }
     Ok(Running {
         member,
@@ -237,6 +253,7 @@ struct Shared {
     wal_inbox: Arc<WalInbox>,
     snapshot_inbox: Arc<SnapshotInbox>,
     applier_inbox: Arc<ApplierInbox>,
+    replacements: Arc<Replacements>,
     committer: Arc<committer::Control>,
     peer_diagnostics: Arc<PeerDiagnostics>,
     health: Arc<HealthState>,
@@ -253,6 +270,7 @@ impl Shared {
         config: &Config,
         applier: &Applier,
         recovered: &Recovered,
+        wal: &Wal,
         surroundings: &Surroundings,
     ) -> io::Result<Shared> {
         let raft = &config.raft;
@@ -286,6 +304,7 @@ impl Shared {
             wal_inbox: Arc::default(),
             snapshot_inbox: Arc::default(),
             applier_inbox: Arc::default(),
+            replacements: Arc::new(Replacements { log: wal.reader(), offer: Mutex::default() }),
             committer: Arc::new(committer::Control::new(&config.storage)),
             peer_diagnostics: Arc::default(),
             health: Arc::default(),
@@ -452,6 +471,8 @@ fn start_applier(
         invalid_changes: LogWindow::default(),
         failed_requests: LogWindow::default(),
         audit: shared.audit.clone(),
+        replacements: shared.replacements.clone(),
+        passed_over: None,
     };
     let inbox = shared.applier_inbox.clone();
     let run = |timer| applier_loop.run(inbox, timer);
@@ -679,7 +700,7 @@ fn leave_index_cache(member: Arc<Member>, deadline: Instant) {
     let (ends, ended) = mpsc::channel::<()>();
     let _ = std::thread::Builder::new().spawn(move || {
         let _ends = ends;
-        if member.lifecycle.has_failed() {
+        if member.lifecycle.has_failed() || member.state.get().findings.is_halted() {
             member.index_cache.remove();
         } else if let Err(error) = member.index_cache.update(&member.state.get()) {
             tracing::info!(%error, "the cache of the key index is not updated");

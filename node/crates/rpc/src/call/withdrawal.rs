@@ -28,6 +28,8 @@ const CONNECTION_AGE_MAX: Duration = Duration::from_secs(3);
 pub(crate) enum WhileWithdrawn {
     /// It is served, because it needs no progress of this member, or concerns this very member.
     Served,
+    /// A serializable read. It is served unless the member has withdrawn because its data is damaged.
+    ServedIfIntact,
     /// A membership change. A follower needs a read for it, so it is not executed there. A leader checks
     /// it, and a member without one refuses it with the reason.
     NotExecutedByFollower,
@@ -48,7 +50,10 @@ pub(crate) async fn admit(
     // after that error the Go client repeats no write, and ends its watches.
     let progress = &context.member.progress;
     let error = match rule {
-        WhileWithdrawn::Served => return admitted,
+        WhileWithdrawn::ServedIfIntact if health.has_withdrawn_its_data() => {
+            api::Error::NotExecuted
+        }
+        WhileWithdrawn::Served | WhileWithdrawn::ServedIfIntact => return admitted,
         WhileWithdrawn::NotExecutedByFollower if progress.leader() == 0 || progress.is_leader() => {
             return admitted;
         }

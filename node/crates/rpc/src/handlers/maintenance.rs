@@ -266,7 +266,7 @@ fn read_and_hash(
         match source.read_at(offset + filled as u64, &mut piece[filled..]) {
             Ok(0) => break,
             Ok(read) => filled += read,
-            Err(error) => return Err(Status::new(api::Code::Unknown, error.to_string())),
+            Err(error) => return Err(server::from_mvcc(&error.into()).into()),
         }
     }
     if filled == 0 {

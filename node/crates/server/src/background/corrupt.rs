@@ -1,6 +1,6 @@
 //! Corruption checks: compare the hashes of the keys of all members (etcd `corrupt.go`).
 //!
-//! The pages of bbolt have no checksum, and a bug can make members differ without a damaged file.
+//! A bug can make members differ although all checksums hold, and pages that etcd wrote have none.
 //! If the hash of a member differs from the others, the leader raises a CORRUPT alarm for it. As in
 //! etcd, the alarm stops all writes, but not reads. The `compare_…` functions depend on the hashes
 //! only.
@@ -130,16 +130,20 @@ impl Member {
         self.state.get().cluster.get().members().count()
     }
 
-    /// Lets the one member in `ids` compare itself with the others, so that its verdict shows the
-    /// difference.
+    /// Lets these members compare themselves with the others, so that their verdicts show the
+    /// difference. Member 0 stands for all.
     async fn let_report_difference(&self, ids: &[MemberId], revision: i64) {
-        let reported = match *ids {
-            [id] if id == self.id => self.report_if_diverged(revision).await,
-            [id] if id != MemberId(0) => self.peers.request_comparison(id, revision).await,
-            _ => return,
-        };
-        if let Err(reason) = reported {
-            tracing::warn!(member = %ids[0], revision, reason, "the member that differs does not report it");
+        let cluster = self.state.get().cluster.get();
+        let members = cluster.members().map(|member| member.id);
+        for id in members.filter(|id| ids.contains(id) || ids == [MemberId(0)]) {
+            let reported = if id == self.id {
+                self.compare_with_peers(revision).await
+            } else {
+                self.peers.request_comparison(id, revision).await
+            };
+            if let Err(reason) = reported {
+                tracing::warn!(member = %id, revision, reason, "the member that differs does not report it");
+            }
         }
     }
 
@@ -177,15 +181,20 @@ pub async fn initial_check(member: &Member) -> Result<()> {
     let mut until = None;
     let (ours, differ, start) = loop {
         let mut hashes = std::pin::pin!(member.all_hashes(0));
-        let (ours, peers) = match tokio::time::timeout(LONG_CHECK, &mut hashes).await {
-            Ok(hashes) => hashes?,
+        let hashes = match tokio::time::timeout(LONG_CHECK, &mut hashes).await {
+            Ok(hashes) => hashes,
             Err(_) => {
                 let step = "comparing the hash of the data with the peers (InitialCorruptCheck)";
                 tracing::info!(step, "reading the database");
                 crate::bootstrap::set_progress(step.to_owned());
-                hashes.await?
+                hashes.await
             }
         };
+        if member.state.get().damage().is_some() {
+            // The member needs no comparison to know it, and repairs itself while it votes.
+            return Ok(());
+        }
+        let (ours, peers) = hashes?;
         let members = member.member_count();
         let (differ, start) = compare_at_start(ours, &peers, members);
         let differ: Vec<String> = differ.iter().map(ToString::to_string).collect();
@@ -256,8 +265,8 @@ async fn check_once(member: &Member, raft_client: &RaftClient) -> Result<(), api
 pub(super) async fn compare_current(
     member: &Member,
     raft_client: &RaftClient,
-) -> Result<(), api::Error> {
-    let (ours, peers) = member.all_hashes(0).await?;
+) -> Result<(), String> {
+    let (ours, peers) = member.computed_hashes(0).await?;
     let members = member.member_count();
     let config = &member.config;
     let may_raise_alarm =
@@ -412,7 +421,7 @@ mod tests {
         let of_refusal = |text: &str, ours| {
             let error =
                 rafthttp::Error::Status { url: String::new(), status: 400, body: text.to_owned() };
-            PeerHash::of_refusal(MemberId(2), &error, ours)
+            PeerHash::of_refusal(MemberId(2), &error.to_string(), ours)
         };
         let ours = hash(7, 5, 10);
         let peers = [of_refusal(NO_KEYS_TO_HASH, ours).expect("a difference"), peer(3, 10, ours)];

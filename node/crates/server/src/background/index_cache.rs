@@ -1,6 +1,6 @@
-//! Keeps the cache of the key index recent, and stops the member if the index turns out to be wrong.
+//! Keeps the cache of the key index recent, and halts the member if the index turns out to be wrong.
 //!
-//! A member that stops because of an error removes the cache, so its next start reads the database.
+//! A member that stops because of an error, or while it is halted, removes the cache, so its next start reads the database.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,7 +9,6 @@ use marks::mark;
 use mvcc::{CacheError, Difference};
 
 use crate::background::pace;
-use crate::damage::Damage;
 use crate::member::Member;
 
 /// How often the index and its cache are checked.
@@ -30,16 +29,16 @@ pub(super) async fn keep_recent(member: Arc<Member>) {
     let mut not_before = Instant::now();
     loop {
         pace::wait(&member, INTERVAL).await;
-        // Before the test of the pause, which may be minutes: the member must stop soon.
-        if let Some(error) = member.state.get().mvcc.contradiction() {
-            return member.lifecycle.fatal(format!("a read failed: {error}"));
-        }
         let began = Instant::now();
-        if began < not_before || member.index_cache.is_idle(&member.state.get().backend) {
+        let state = member.state.get();
+        if began < not_before
+            || state.findings.is_halted()
+            || member.index_cache.is_idle(&state.backend)
+        {
             continue;
         }
         let member = member.clone();
-        let update = move || member.index_cache.update(&member.state.get());
+        let update = move || member.index_cache.update(&state);
         let pause = match tokio::task::spawn_blocking(update).await {
             // An interrupted write has cost time too, so frequent compactions cannot keep a core
             // busy.
@@ -79,7 +78,9 @@ pub(super) async fn compare_with_records(member: Arc<Member>) {
             // beginning.
             Ok(Ok(None)) => pause = INTERVAL.max(began.elapsed() * PAUSE_FACTOR),
             Ok(Err(error)) => {
-                member.state.get().note_error(&error);
+                if member.state.get().note_error(&error) {
+                    return;
+                }
                 let reason = format!("comparing the key index with the database failed: {error}");
                 return member.lifecycle.fatal(reason);
             }
@@ -91,12 +92,13 @@ pub(super) async fn compare_with_records(member: Arc<Member>) {
 fn report(member: &Member, difference: &Difference, took: Duration) {
     // With a contradiction, reads may return wrong results. No read returns a stale record, so the
     // member can continue with those.
-    if let Some(damage) = Damage::of_difference(difference) {
-        member.state.get().set_damage(damage);
-        member.lifecycle.fatal(format!(
-            "the key index from the cache differs from the database in {} records: the database was edited or is damaged. At its next start the member builds the index from the database; then compare it with the others (`etcdctl endpoint hashkv --cluster`)",
+    if difference.contradictions > 0 {
+        let state = member.state.get();
+        state.set_damage(format!(
+            "the key index from the cache differs from the database in {} records: the database was edited or is damaged",
             difference.contradictions
         ));
+        state.findings.halt();
     } else if difference.stale.is_empty() {
         mark!("key index is compared in the background");
         tracing::info!(?took, "compared the key index with the database");

@@ -3,6 +3,7 @@
 //! members and hashes, and judges its health. They run on the peers' runtime until the member stops.
 
 mod agreement;
+mod checksums;
 mod compactor;
 pub mod corrupt;
 mod forecast;
@@ -29,18 +30,23 @@ use crate::background::compactor::Compactor;
 use crate::config::AutoCompaction;
 use crate::loops::raft_client::{RaftClient, Reply};
 use crate::member::Member;
+use crate::repair::running::Repairer;
 use crate::v2_keys;
 
 /// The pause between two attempts to publish this member.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
 
+/// The pause after the events of a watcher could not be read, in which a repair can end.
+const DAMAGED_SYNC_PAUSE: Duration = Duration::from_millis(100);
+
 /// Starts all tasks in the current runtime. `no_space` receives the replies that wait for the
 /// NOSPACE alarm, and `changes` the membership changes that etcd followers forward.
-pub fn start(
+pub(crate) fn start(
     member: &Arc<Member>,
     raft_client: &Arc<RaftClient>,
     no_space: mpsc::UnboundedReceiver<(u64, Reply)>,
     changes: mpsc::Receiver<raftpb::Message>,
+    repairer: Repairer,
 ) {
     let m = || member.clone();
     let c = || raft_client.clone();
@@ -60,8 +66,8 @@ pub fn start(
     spawn(member, report_v2_keys(m()));
     spawn(member, corrupt::check_periodically(m(), c()));
     spawn(member, corrupt::check_compactions(m(), c()));
-    spawn(member, repair::watch_for_damage(m()));
-    spawn(member, repair::watch_kept_database(m()));
+    spawn(member, repair::run(m(), repairer));
+    spawn(member, checksums::run(m()));
     spawn(member, scrub::run(m(), c()));
     if let Some(hold) = member.config.cluster.version_hold.clone() {
         spawn(member, versions::log_hold(m(), hold));
@@ -301,8 +307,10 @@ async fn sync_watchers(member: Arc<Member>) {
         };
         match tokio::task::spawn_blocking(step).await {
             Ok(Ok(())) => wake.notified().await,
+            Ok(Err(error)) if member.state.get().note_error(&error) => {
+                tokio::time::sleep(DAMAGED_SYNC_PAUSE).await;
+            }
             Ok(Err(error)) => {
-                member.state.get().note_error(&error);
                 member.lifecycle.fatal(format!("reading for watchers failed: {error}"));
                 return;
             }

@@ -60,7 +60,8 @@ pub(super) async fn run(member: Arc<Member>) {
             (Sizes { file, in_use }, state.mvcc.is_compacting())
         };
         let is_due = policy.is_due(member.clock.now(), sizes, is_compacting);
-        if !is_due || member.committer.is_defragmenting() {
+        // A copy would fail at the damaged page.
+        if !is_due || member.health.is_damaged() || member.committer.is_defragmenting() {
             continue;
         }
         let Some(result) = defragment(&member, sizes).await else {

@@ -69,8 +69,8 @@ pub enum Error {
     NotListed { id: MemberId, wal: PathBuf },
     #[error("cannot start on {db}: {reason}")]
     Newer { db: PathBuf, reason: String },
-    #[error("{damage}. The automatic repair has failed: {reason}")]
-    NotRepaired { damage: String, reason: String },
+    #[error("{0}")]
+    NotRepaired(String),
     #[error(transparent)]
     V2Keys(#[from] crate::v2_keys::WouldDrop),
     #[error(transparent)]
@@ -96,7 +96,7 @@ impl Error {
 
 /// Returns what to do with a data directory from which this member cannot start. With
 /// `--force-new-cluster` there is no other member from which it could get the data again.
-pub(crate) fn replacement(config: &Config) -> String {
+pub(super) fn replacement(config: &Config) -> String {
     with_quorum(config, "replace this member by running `quorate repair --force` with its settings")
 }
 

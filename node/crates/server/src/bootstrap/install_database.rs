@@ -10,13 +10,14 @@ use marks::mark;
 use membership::{Cluster, Membership};
 use mvcc::{Arrived, Indexed};
 use platform::Disk;
-use raftpb::Snapshot;
+use raftpb::{MemberId, Snapshot};
 use snap::Snapshotter;
 
 use crate::bootstrap::database::{apply_config, exists, open_backend_at};
 use crate::bootstrap::error::{Error, replacement};
 use crate::bootstrap::{index, members};
-use crate::config::Config;
+use crate::config::{self, Config};
+use crate::index_cache;
 
 /// Renames the file of a received snapshot to the path of the database, if a crash has prevented
 /// that after the record of the snapshot was written.
@@ -110,11 +111,15 @@ pub(crate) fn open_fetched(
     config: &Config,
     fetched: &Path,
     arrived: Arrived,
-) -> Result<Applier, Error> {
+    cluster_id: u64,
+    local: MemberId,
+) -> Result<(Applier, Committer), Error> {
     let (_, writer, committer) = open_backend_at(disk, &config.storage, fetched)?;
-    let checked = read_all(config, writer, committer, arrived)?;
-    let cluster = Arc::new(Cluster::new(checked.stored));
-    Ok(Applier::open_indexed(checked.indexed, checked.writer, cluster, apply_config(config)?)?)
+    let CheckedDatabase { indexed, writer, committer, .. } =
+        read_all(config, writer, committer, arrived)?;
+    let stored = Membership::load(&writer.view(), cluster_id, local, config.cluster.max_learners)?;
+    let cluster = Arc::new(Cluster::new(stored));
+    Ok((Applier::open_indexed(indexed, writer, cluster, apply_config(config)?)?, committer))
 }
 
 fn read_all(
@@ -181,8 +186,24 @@ impl CheckedDatabase {
     }
 }
 
+/// Renames the database to [`config::Storage::kept_database_path`], if it exists.
+pub(crate) fn keep_database(disk: &Arc<dyn Disk>, config: &config::Storage) -> Result<(), Error> {
+    // The files of two idle members can have the same fingerprint.
+    index_cache::Files::new(disk.clone(), config.clone()).remove_index();
+    disk.sync_dir(&config.member_dir()).map_err(Error::io("sync", &config.member_dir()))?;
+    let db = config.database_path();
+    if exists(disk, &db)? {
+        disk.rename(&db, &config.kept_database_path()).map_err(Error::io("rename", &db))?;
+    }
+    disk.sync_dir(&config.snap_dir()).map_err(Error::io("sync", &config.snap_dir()))
+}
+
 /// Replaces the database file by a received one.
-fn install_database(disk: &Arc<dyn Disk>, config: &Config, received: &Path) -> Result<(), Error> {
+pub(crate) fn install_database(
+    disk: &Arc<dyn Disk>,
+    config: &Config,
+    received: &Path,
+) -> Result<(), Error> {
     let db = config.storage.database_path();
     disk.rename(received, &db).map_err(Error::io("rename", received))?;
     disk.sync_dir(&config.storage.snap_dir())

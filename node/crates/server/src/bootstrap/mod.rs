@@ -37,9 +37,9 @@ pub use crate::bootstrap::bootstrapped::{Bootstrapped, Source};
 pub(crate) use crate::bootstrap::database::apply_config;
 pub use crate::bootstrap::database::quota;
 pub use crate::bootstrap::error::Error;
-pub(crate) use crate::bootstrap::error::replacement;
 pub(crate) use crate::bootstrap::install_database::{
-    CheckedDatabase, check_received, install_received, open_fetched,
+    CheckedDatabase, check_received, install_database, install_received, keep_database,
+    open_fetched,
 };
 pub use crate::bootstrap::progress::progress;
 pub(crate) use crate::bootstrap::progress::set_progress;

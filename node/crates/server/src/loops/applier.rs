@@ -16,9 +16,11 @@
 
 mod audited;
 pub(crate) mod compaction;
+mod damaged;
 pub(crate) mod inbox;
 mod log_lines;
 pub(crate) mod publisher;
+pub(crate) mod replacement;
 pub(crate) mod storage_version;
 
 use std::collections::VecDeque;
@@ -34,11 +36,13 @@ use raftnode::ConfResult;
 use raftpb::{Entry, Snapshot};
 use workers::Timer;
 
+use crate::damage;
 use crate::log_window::LogWindow;
 use crate::loops::applier::audited::AuditedEntry;
 use crate::loops::applier::compaction::Compaction;
 use crate::loops::applier::inbox::{ApplierInbox, Job};
 use crate::loops::applier::publisher::Publisher;
+use crate::loops::applier::replacement::Replacements;
 use crate::loops::applier::storage_version::StorageVersion;
 use crate::loops::lifecycle::Lifecycle;
 use crate::loops::snapshots::Snapshots;
@@ -92,6 +96,9 @@ pub(crate) struct ApplierLoop {
     pub audit: Option<Arc<audit::Log>>,
     /// At the applied index.
     pub v2_keys: V2Keys,
+    pub replacements: Arc<Replacements>,
+    /// While the applier is halted, the last entry that it has passed over; see [`damaged`].
+    pub passed_over: Option<u64>,
 }
 
 impl ApplierLoop {
@@ -112,6 +119,7 @@ impl ApplierLoop {
                         self.publish();
                         self.install(&snapshot).map(|()| Flow::Continue)
                     }
+                    Job::Replace => self.take_offer().map(|()| Flow::Continue),
                     Job::Read { raft_client, round, index } => {
                         self.publisher.add_read(index, raft_client, round);
                         Ok(Flow::Continue)
@@ -128,9 +136,10 @@ impl ApplierLoop {
             }
             self.publish();
             // After the replies, which need not wait for a compaction or a snapshot.
-            if let Err(error) = self.steps() {
-                self.lifecycle.fatal(error);
-                return;
+            match self.steps() {
+                Ok(()) => {}
+                Err(_) if self.state.get().damage().is_some() => self.halt(),
+                Err(error) => return self.lifecycle.fatal(error),
             }
         }
     }
@@ -159,17 +168,25 @@ impl ApplierLoop {
                 mark!("stop ends the wait of the applier for the committer");
                 return Flow::Stop;
             }
+            if self.state.get().findings.is_halted() {
+                self.halt();
+                break;
+            }
         }
         Flow::Continue
     }
 
     /// How long the applier may wait for a job until its next step.
     fn idle(&self) -> Duration {
-        if self.snapshots.is_waiting() || self.storage_version.is_due {
-            return COMPACTION_POLL;
-        }
-        if !self.applier.mvcc().is_compacting() {
+        let is_due = self.snapshots.is_waiting() || self.storage_version.is_due;
+        if !is_due && !self.applier.mvcc().is_compacting() {
             return NOTHING_TO_DO;
+        }
+        if self.state.get().damage().is_some() {
+            return ROOM_POLL;
+        }
+        if is_due {
+            return COMPACTION_POLL;
         }
         if !self.applier.backend().has_spare_room() {
             return ROOM_POLL;
@@ -181,16 +198,24 @@ impl ApplierLoop {
     fn apply(&mut self, entries: &[Entry], inbox: &ApplierInbox) -> Result<Flow, String> {
         let now = self.clock.now();
         let mut began = Instant::now();
+        if self.state.get().findings.is_halted() {
+            self.halt();
+        }
         for entry in entries {
-            if !self.applier.backend().has_room()
+            if self.passed_over.is_none()
+                && !self.applier.backend().has_room()
                 && let Flow::Stop = self.wait_for_room(inbox)
             {
                 return Ok(Flow::Stop);
             }
             // Raft starts from the index of this database, and a received one is checked against its
             // snapshot. After a gap this member would differ from the others without any error.
-            let applied = self.applier.applied().index;
+            let applied = self.position();
             assert!(entry.index == applied + 1, "entry {} follows entry {applied}", entry.index);
+            if self.passed_over.is_some() {
+                self.pass_over(entry)?;
+                continue;
+            }
             failpoint!("beforeApplyOneEntryNormal",
                 if entry.entry_type() == raftpb::EntryType::EntryNormal);
             failpoint!("beforeApplyOneConfChange",
@@ -201,15 +226,17 @@ impl ApplierLoop {
                 .audit
                 .as_deref()
                 .map(|log| (log, AuditedEntry::read(log, &self.applier, entry)));
-            let outcome = self
-                .applier
-                .apply_entry(entry, &|id| self.publisher.is_local(id), now)
-                .map_err(|error| {
-                if let apply::Fatal::Mvcc { error, .. } = &error {
-                    self.state.get().note_error(error);
+            let is_local = |id| self.publisher.is_local(id);
+            let outcome = match self.applier.apply_entry(entry, &is_local, now) {
+                Ok(outcome) => outcome,
+                Err(error) if damage::is_in_state(&error) => {
+                    self.state.get().set_damage(error.to_string());
+                    self.halt();
+                    self.pass_over(entry)?;
+                    continue;
                 }
-                error.to_string()
-            })?;
+                Err(error) => return Err(error.to_string()),
+            };
             if let Some((log, audited)) = audited {
                 audited.log(log, &outcome);
             }
@@ -276,15 +303,8 @@ impl ApplierLoop {
                 .add_conf_result(ConfResult { index, change: valid.then_some(change.raft) });
             reply = Some(change.result.map(|_| Response::Empty));
         }
-        let term = outcome.term;
-        if hints.first_in_term && self.progress.leading_term() == Some(term) {
-            let lessor = self.applier.lessor();
-            lessor.promote(term, self.election_timeout, self.clock.now());
-            // This member may have lost the leadership, and demoted the lessor, since the check
-            // above.
-            if self.progress.leading_term() != Some(term) {
-                lessor.demote(term);
-            }
+        if hints.first_in_term {
+            self.promote_lessor(outcome.term);
         }
         if hints.force_snapshot {
             self.snapshots.force();
@@ -300,8 +320,24 @@ impl ApplierLoop {
         }
     }
 
+    /// Lets leases expire here, if this member leads the term of an entry that it has applied.
+    fn promote_lessor(&self, term: u64) {
+        if self.progress.leading_term() != Some(term) {
+            return;
+        }
+        let lessor = self.applier.lessor();
+        lessor.promote(term, self.election_timeout, self.clock.now());
+        // This member may have lost the leadership, and demoted the lessor, since the check above.
+        if self.progress.leading_term() != Some(term) {
+            lessor.demote(term);
+        }
+    }
+
     fn publish(&mut self) {
         self.publisher.publish(self.applier.applied().index);
+        if let Some(index) = self.passed_over {
+            self.publisher.publish_passed_over(index);
+        }
         self.applier.mvcc().flush_watches();
     }
 
@@ -311,18 +347,35 @@ impl ApplierLoop {
         let applied = self.snapshots.install(&mut self.applier, snapshot, &self.state)?;
         in_progress.set(0);
         self.v2_keys = V2Keys::after(&self.applier.cluster().get(), snapshot, &[]);
-        self.lifecycle.set_has_v2_keys(!self.v2_keys.is_empty());
-        // The snapshot may replace the entry that sets the cluster version.
-        self.storage_version.is_due = true;
-        self.compaction.on_installed(self.applier.mvcc());
+        self.on_replaced();
         self.publisher.publish_snapshot(applied);
         Ok(())
+    }
+
+    /// Continues with another database.
+    fn on_replaced(&mut self) {
+        self.passed_over = None;
+        self.lifecycle.set_has_v2_keys(!self.v2_keys.is_empty());
+        // It may have the entry that sets the cluster version.
+        self.storage_version.is_due = true;
+        self.compaction.on_installed(self.applier.mvcc());
     }
 
     /// Does one step of the work that can wait: deletes the next records of a compaction, creates
     /// an own snapshot, updates the schema version of the database.
     fn steps(&mut self) -> Result<(), String> {
-        self.compaction.step(&mut self.applier)?;
+        let state = self.state.get();
+        if state.findings.is_halted() {
+            self.halt();
+            return Ok(());
+        }
+        // A compaction reads all records, and would halt a member that can still serve most of them.
+        if self.applier.mvcc().is_compacting() && state.damage().is_none() {
+            self.compaction.step(&mut self.applier)?;
+        }
+        if state.findings.is_being_repaired() {
+            return Ok(());
+        }
         // A snapshot drops the keys, and a learner that ends for them would not find them again.
         if self.v2_keys.is_empty() || self.lifecycle.is_published() {
             self.snapshots.step(&self.applier)?;

@@ -32,6 +32,9 @@ impl BackgroundWork for BackgroundPool {
         let hold = self.hold.clone();
         self.runtime.spawn_blocking(move || {
             let state = state.get();
+            if state.damage().is_some() {
+                return inbox.snapshot_ready(SnapshotReady { peer, snapshot: None });
+            }
             let database = state.backend.snapshot();
             // If it ends before the log begins, raft requests another. Entries that have changed
             // nothing cause no commit by themselves, so that one would be the same.

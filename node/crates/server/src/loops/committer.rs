@@ -3,8 +3,10 @@
 //! It commits a batch when the applier has filled one, and at the latest
 //! `--backend-batch-interval` after its first change. If the disk is full it retries. Meanwhile the
 //! batch can be read from memory, the verdict on health has the cause, and a leader transfers its
-//! leadership.
+//! leadership. If a commit needs a damaged page, the thread ends, and the requests wait for that of a
+//! repaired database.
 
+mod covering;
 mod defragmentation;
 mod replaced_files;
 
@@ -23,6 +25,7 @@ use tokio::sync::{oneshot, watch};
 
 use metrics::Histogram;
 
+use self::covering::Covering;
 pub(crate) use self::defragmentation::Cause;
 use self::defragmentation::{Defragmentation, Request};
 pub(crate) use self::replaced_files::free_later;
@@ -67,6 +70,9 @@ pub struct Control {
     pub defragmenting: watch::Sender<bool>,
     /// An automatic one is running.
     reclaiming: AtomicBool,
+    /// See [`Control::cover`].
+    cover_within_bytes: Mutex<Option<u64>>,
+    is_blocked: AtomicBool,
 }
 
 impl Default for Control {
@@ -84,6 +90,8 @@ impl Default for Control {
             defragment_seconds: Histogram::doubling(Duration::from_millis(100), 13),
             defragmenting: watch::Sender::new(false),
             reclaiming: AtomicBool::default(),
+            cover_within_bytes: Mutex::default(),
+            is_blocked: AtomicBool::default(),
         }
     }
 }
@@ -149,6 +157,17 @@ impl Control {
         self.defragment.push(Request { cause, done });
         self.wake();
         receiver
+    }
+
+    /// Adds the missing checksums in the background, while the file stays below this size.
+    pub(crate) fn cover(&self, size_bytes_max: u64) {
+        *self.cover_within_bytes.lock() = Some(size_bytes_max);
+        self.wake();
+    }
+
+    /// Whether a damaged page prevents all further commits to this database.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.is_blocked.load(Ordering::SeqCst)
     }
 
     /// `etcd_disk_defrag_inflight`
@@ -288,6 +307,8 @@ impl CommitterThread {
             // The cause was logged by the guard.
             tracing::error!("the committer's thread panicked");
         }
+        self.control.is_blocked.store(false, Ordering::SeqCst);
+        *self.control.cover_within_bytes.lock() = None;
     }
 }
 
@@ -298,7 +319,7 @@ impl Drop for CommitterThread {
     }
 }
 
-/// Returns true when it was stopped, and false after an error that stops the member.
+/// Returns true when it was stopped or is blocked, and false after an error that stops the member.
 fn run(
     mut committer: Committer,
     control: &Control,
@@ -310,6 +331,7 @@ fn run(
     let mut logged = None;
     let mut lock_has_failed = false;
     let mut defragmentation = Defragmentation::new(control);
+    let mut covering = Covering::new(control);
     let mut last_commit = Instant::now();
     let page_check = check_pages(&committer);
     loop {
@@ -319,6 +341,8 @@ fn run(
                 committer.add_free(free);
                 tracing::info!("checked all pages of the database");
             }
+            // The database has recorded it. Its free pages stay unused until the repair.
+            Ok(Err(error)) if error.is_damage() => {}
             Ok(Err(error)) => {
                 fatal(format!("checking the database failed: {error}"));
                 return false;
@@ -338,7 +362,7 @@ fn run(
             released = Instant::now();
             committed = false;
         }
-        let work = if let Some(pause) = defragmentation.pause() {
+        let work = if let Some(pause) = defragmentation.pause().or_else(|| covering.pause()) {
             committer.wait(pause.min(interval))
                 && (committer.is_due() || last_commit.elapsed() >= interval)
         } else if control.has_requests() {
@@ -408,6 +432,12 @@ fn run(
                     control.committed.extend(waiting);
                     std::thread::sleep(RETRY_PAUSE);
                 }
+                Err(error) if error.is_damage() => {
+                    mark!("commit needs a damaged page");
+                    control.is_blocked.store(true, Ordering::SeqCst);
+                    control.committed.extend(waiting);
+                    return true;
+                }
                 Err(error) => {
                     fatal(format!("committing the database failed: {error}"));
                     return false;
@@ -420,7 +450,12 @@ fn run(
         // No commit can begin during a step, so one that hangs counts like a commit.
         control.progress.lock().began = Some(Instant::now());
         defragmentation.step(&mut committer);
+        let covered = covering.step(&mut committer);
         control.progress.lock().began = None;
+        if let Err(error) = covered {
+            fatal(format!("committing the database failed: {error}"));
+            return false;
+        }
     }
 }
 

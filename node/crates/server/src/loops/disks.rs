@@ -64,7 +64,9 @@ impl Disks {
             tokio::time::sleep(TEST_PAUSE).await;
             let findings = self.findings();
             let has_synced = self.wal_metrics.fsync_seconds.count() > syncs;
-            let has_committed = self.committer.commit_seconds.count() > commits;
+            // Damage is no fault of the disk, and has its own finding.
+            let has_committed =
+                self.committer.commit_seconds.count() > commits || self.committer.is_blocked();
             if !findings.is_empty() || has_synced && has_committed {
                 return findings;
             }

@@ -196,7 +196,7 @@ impl RaftLoop {
         self.progress.ticked(self.node.may_be_deposed());
         self.pinned.drop_expired();
         inputs.is_fit_to_lead =
-            Some(self.committer.is_writable() && !self.health.is_slower_than_peers());
+            Some(self.committer.is_writable() && !self.health.should_not_lead());
         self.release_held(&mut kept.held, inputs);
         self.drop_late_reads(&mut kept.overflow);
     }
@@ -408,7 +408,7 @@ impl RaftLoop {
                 .raft_clients
                 .get(*raft_client)
                 .is_some_and(|raft_client| raft_client.waits_for_read(*round)),
-            Job::Entries(_) | Job::Install(_) => true,
+            Job::Entries(_) | Job::Install(_) | Job::Replace => true,
         });
     }
 }

@@ -208,6 +208,24 @@ impl ReceivedDatabases {
         }
     }
 
+    /// Keeps the database under another name, for a person to examine.
+    pub(crate) fn keep_database(&self) -> Result<(), bootstrap::Error> {
+        bootstrap::keep_database(&self.disk, &self.config.storage)
+    }
+
+    /// Makes a fetched file the database. After a crash between the two renames, the next start
+    /// finds no database, and repairs that.
+    pub(crate) fn install_for_repair(
+        &self,
+        file: DatabaseReceiver,
+        committer: &mut Committer,
+    ) -> Result<(), bootstrap::Error> {
+        self.keep_database()?;
+        bootstrap::install_database(&self.disk, &self.config, file.path())?;
+        committer.renamed(&self.config.storage.database_path());
+        Ok(())
+    }
+
     fn check_free_space(&self) -> Result<(), Rejected> {
         // If the free space is unknown, the write itself fails on a full disk.
         match (self.free_bytes)(&self.config.storage.snap_dir()) {

@@ -231,12 +231,18 @@ impl Snapshots {
         self.committer.stop();
         failpoint!("applyBeforeOpenSnapshot");
         let previous = applier.backend().clone();
+        let is_evidence = state.get().finding().is_some();
+        if is_evidence {
+            self.received.keep_database().map_err(|error| error.to_string())?;
+        }
         let committer = self.received.install(snapshot, applier).map_err(|error| {
             format!("applying snapshot {index} failed: {error}. The previous database is unchanged")
         })?;
         tracing::info!("applySnapshot: opened snapshot backend");
         failpoint!("applyAfterOpenSnapshot");
-        free_later(previous.into_replaced());
+        if !is_evidence {
+            free_later(previous.into_replaced());
+        }
         // First, because a request that the new committer answers then reads the current state.
         state.replace(State::of(applier));
         self.committer.restart(committer);

@@ -24,6 +24,7 @@ use crate::loops::applier::ApplierLoop;
 use crate::loops::applier::compaction::{Compaction, CompactionPace};
 use crate::loops::applier::inbox::{ApplierInbox, JOBS_MAX, Job};
 use crate::loops::applier::publisher::Publisher;
+use crate::loops::applier::replacement::Replacements;
 use crate::loops::applier::storage_version::StorageVersion;
 use crate::loops::background_pool::BackgroundPool;
 use crate::loops::committer::CommitterThread;
@@ -276,6 +277,11 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
     let hold = Arc::new(LogHold::new(shared.progress.clone(), Arc::default(), wal_dir));
     ApplierLoop {
         audit: None,
+        replacements: Arc::new(Replacements {
+            log: bootstrapped.wal.reader(),
+            offer: Default::default(),
+        }),
+        passed_over: None,
         v2_keys: Default::default(),
         applier: bootstrapped.applier,
         publisher: Publisher::new(

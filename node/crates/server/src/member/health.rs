@@ -34,6 +34,10 @@ impl Member {
             }
             finding
         }));
+        if self.state.get().findings.is_halted() {
+            // Its reads wait for the repair. Its log keeps up, so the quorum can rely on its vote.
+            disks.retain(|finding| !matches!(finding.cause, Cause::FallsBehind | Cause::Unstable));
+        }
         Verdict::new(disks, self.health.service())
     }
 }

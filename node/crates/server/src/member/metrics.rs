@@ -291,6 +291,14 @@ fn store(member: &Weak<Member>, registry: &mut Registry) {
             |state| state.backend.size_in_use_bytes(),
         )
         .gauge(
+            "quorate_db_checksummed_ratio",
+            "The share of the database in use that checksums cover, from 0 to 1; NaN until all pages were checked after a start.",
+            |state| {
+                let in_use = state.backend.size_in_use_bytes() as f64;
+                state.backend.uncovered_bytes().map_or(f64::NAN, |bytes| 1.0 - bytes as f64 / in_use)
+            },
+        )
+        .gauge(
             "etcd_mvcc_db_open_read_transactions",
             "The number of currently open read transactions",
             |state| state.backend.open_reads(),

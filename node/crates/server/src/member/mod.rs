@@ -247,7 +247,7 @@ impl Member {
         let hash = tokio::task::spawn_blocking(move || hash_of(&state.backend))
             .await
             .map_err(|_| api::Error::Stopped)?
-            .map_err(|error| api::Error::Other(error.to_string().into()))?;
+            .map_err(|error| from_mvcc(&error.into()))?;
         self.stats.hash.observe(began.elapsed());
         Ok((hash, revision))
     }
@@ -264,8 +264,11 @@ impl Member {
         Ok(hash)
     }
 
-    /// Commits the database, and returns its committed state.
+    /// Commits the database, and returns its committed state, unless it is known to be damaged.
     pub async fn snapshot(&self) -> Result<backend::Snapshot, api::Error> {
+        if let Some(damage) = self.state.get().damage() {
+            return Err(api::Error::Damaged.with_reason(damage));
+        }
         self.commit().await?;
         Ok(self.state.get().backend.snapshot())
     }
@@ -471,5 +474,9 @@ fn hash_of(backend: &Backend) -> Result<u32, backend::Error> {
 
 /// Converts an error of the store to the error for clients.
 pub fn from_mvcc(error: &mvcc::Error) -> api::Error {
+    if error.is_damage() {
+        // `Unavailable`, so that a client repeats a read at another member.
+        return api::Error::Damaged.with_reason(error);
+    }
     apply::mvcc_error(error).unwrap_or_else(|| api::Error::Other(error.to_string().into()))
 }

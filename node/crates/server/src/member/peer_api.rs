@@ -120,10 +120,10 @@ impl PeerApi for MemberApi {
                     member.send_for_repair(&raft_client, to, token).await.map_err(refusal)?;
                 }
                 repair::Request::Compare { revision } => {
-                    member.report_if_diverged(revision).await.map_err(refusal)?;
+                    member.compare_with_peers(revision).await.map_err(refusal)?;
                 }
                 repair::Request::Hash { revision } => {
-                    return Ok(member.hash_for_repair(revision).await.map_err(refusal)?.encode());
+                    return Ok(member.hash_for_peer(revision).await.map_err(refusal)?.encode());
                 }
             }
             Ok(Bytes::from_static(b"{}"))
@@ -172,7 +172,9 @@ impl PeerApi for MemberApi {
     fn is_fit_for_clients(&self) -> bool {
         // If all disks are slow, those that happen to sync in step serve prompt reads.
         self.get().is_ok_and(|(member, _)| {
-            !member.health.service().is_withdrawn() && !member.wal_metrics.activity.is_slow()
+            !member.health.service().is_withdrawn()
+                && !member.health.is_damaged()
+                && !member.wal_metrics.activity.is_slow()
         })
     }
 

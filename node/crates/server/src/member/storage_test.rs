@@ -129,16 +129,26 @@ impl Member {
     ) {
         let own = (id == self.id).then(|| (self.disks.clone(), self.verdict().errors()));
         let peer_disks = self.peers.test_disks(id, DISK_TEST_TIME_MAX);
+        // The vote of a damaged member can count, so its other tests must still run.
+        let is_final = |fault: &Fault| !fault.is_damage();
         let disks = async move {
             let errors = match own {
-                Some((_, known)) if Fault::of(&known, false).is_some() => known,
-                Some((disks, _)) => disks.test().await,
+                Some((_, known))
+                    if Fault::of(&known, false).is_some_and(|fault| is_final(&fault)) =>
+                {
+                    known
+                }
+                Some((disks, known)) => [disks.test().await, known].concat(),
                 None => peer_disks.await,
             };
-            Fault::of(&errors, false).map_or(Ok(()), Err)
+            let fault = Fault::of(&errors, false);
+            fault.filter(is_final).map_or(Ok(fault), Err)
         };
         let log = async move { Fault::of(&[], !log_advances.await).map_or(Ok(()), Err) };
-        tests.spawn(async move { (id, tokio::try_join!(disks, log).err()) });
+        tests.spawn(async move {
+            let tested = tokio::try_join!(disks, log);
+            (id, tested.map_or_else(Some, |(damage, ())| damage))
+        });
     }
 }
 

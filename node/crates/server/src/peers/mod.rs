@@ -3,6 +3,7 @@
 //! implements the protocol.
 
 pub(crate) mod changes_to_test;
+pub(crate) mod hashes;
 pub(crate) mod inbound;
 pub(crate) mod metrics;
 pub(crate) mod outbound;

@@ -19,8 +19,8 @@ const COMPARISON_TIME_MAX: Duration = Duration::from_secs(300);
 pub(crate) enum Request {
     /// The receiver starts to send its database to the peer URL of a member.
     Send { to: MemberId, token: u64 },
-    /// The receiver compares its hash with those of its peers, and reports `Diverged` if it alone
-    /// differs. It does not take the sender's word for that.
+    /// The receiver compares its hash with those of its peers, and reports `Diverged` unless a
+    /// majority has its hash. It does not take the sender's word for that.
     Compare { revision: i64 },
     /// The receiver computes its hash now, and returns it as [`ComputedHash`]. For the revision of a
     /// compaction, `/members/hashkv` would return the hash of that time.
@@ -35,6 +35,11 @@ pub(crate) struct ComputedHash {
 }
 
 impl ComputedHash {
+    /// The part of a hash that peers exchange.
+    pub(crate) fn of(hash: mvcc::KeyValueHash) -> ComputedHash {
+        ComputedHash { hash: hash.hash, compact_revision: hash.compact_revision }
+    }
+
     /// The body of the response.
     pub(crate) fn encode(self) -> Bytes {
         json!({ "hash": self.hash, "compact_revision": self.compact_revision }).to_string().into()
@@ -83,20 +88,6 @@ impl Peers {
     ) -> Result<(), rafthttp::Error> {
         let source = DatabaseSource::new(database, tokio::runtime::Handle::current());
         self.handle.send_for_repair(to, token, Box::new(source)).await
-    }
-
-    /// Whether another voter knows these requests, which it shows by rejecting an empty one.
-    pub(crate) async fn has_repair_source(&self) -> bool {
-        let cluster = self.state.get().cluster.get();
-        let others = cluster.voters().filter(|voter| voter.id != self.id);
-        let urls: Vec<String> = others.flat_map(|voter| self.urls(voter.id)).collect();
-        let peer_client = self.peer_client.within(health::PEER_CHECK_TIME_MAX);
-        let requests =
-            urls.iter().map(|url| peer_client.repair(url, self.cluster_id, Bytes::new()));
-        let responses = futures::future::join_all(requests).await;
-        responses
-            .iter()
-            .any(|response| matches!(response, Err(rafthttp::Error::Status { status: 400, .. })))
     }
 
     /// Sends [`Request::Compare`].

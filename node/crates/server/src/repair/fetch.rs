@@ -4,36 +4,43 @@
 //! leader sends a snapshot only for entries that a follower has not acknowledged. There this member
 //! calls `Snapshot` on the client port, which checks its permission like that of any client.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use client::{Connection, Security};
 use membership::Member as MemberInfo;
-use platform::{RealRng, Rng as _};
-use rafthttp::RepairPort;
+use platform::{Disk, RealRng, Rng as _};
+use rafthttp::RepairInbox;
+use raftpb::MemberId;
 use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
 
 use crate::bootstrap::set_progress;
 use crate::config::Config;
+use crate::loops::applier::replacement::Replacement;
 use crate::loops::received_databases::{Incoming, ReceivedDatabases};
+use crate::peers::hashes::PeerPorts;
 use crate::peers::repair::Request;
 use crate::repair::log::Ids;
-use crate::repair::majority::peer_client;
 
 /// The time between two reports of the progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Received bytes go to a thread that may wait for the disk in pieces of this size.
+const WRITE_BYTES: usize = 256 << 10;
+
 /// Where a database is requested.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Route {
+enum Route {
     PeerPort,
     ClientPort,
 }
 
 /// Why no database was fetched.
-pub(super) enum Failure {
+enum Failure {
     /// The peer runs etcd or an earlier version of Quorate.
     NoSuchRoute,
     /// This member cannot store it, whichever peer sends it.
@@ -42,28 +49,76 @@ pub(super) enum Failure {
 }
 
 /// What a transfer needs.
-pub(super) struct Fetcher<'a> {
-    pub config: &'a Config,
+pub(super) struct Fetcher {
+    pub config: Config,
+    pub disk: Arc<dyn Disk>,
     pub ids: Ids,
-    pub port: RepairPort,
-    pub databases: ReceivedDatabases,
-    pub identities: [&'a tls::Settings; 2],
+    pub ports: PeerPorts,
+    inbox: RepairInbox,
+    databases: Arc<ReceivedDatabases>,
 }
 
 /// The file of a transfer.
-struct Saving<'a> {
-    databases: &'a ReceivedDatabases,
+struct Saving {
+    databases: Arc<ReceivedDatabases>,
     incoming: Incoming,
+    unwritten: Vec<u8>,
     reported: Instant,
 }
 
-impl Fetcher<'_> {
-    /// Returns the complete file, which nothing has checked yet.
-    pub(super) async fn fetch(
+impl Fetcher {
+    pub(super) fn new(
+        config: &Config,
+        disk: &Arc<dyn Disk>,
+        ids: Ids,
+        inbox: RepairInbox,
+        databases: Arc<ReceivedDatabases>,
+    ) -> Fetcher {
+        let ports = PeerPorts::new(config, ids.cluster);
+        Fetcher { config: config.clone(), disk: disk.clone(), ids, ports, inbox, databases }
+    }
+
+    /// Tries the other members in turn, first on their peer ports, until `accept` takes a verified
+    /// database. Returns its result, and the sender.
+    pub(super) async fn fetch_any<T, Accepted: Future<Output = Result<T, String>>>(
         &self,
-        source: &MemberInfo,
-        route: Route,
-    ) -> Result<Incoming, Failure> {
+        members: &[MemberInfo],
+        accept: impl Fn(Replacement, MemberInfo) -> Accepted,
+    ) -> Result<(T, MemberId), String> {
+        let mut peers = members.to_vec();
+        peers.retain(|member| member.id != self.ids.member && !member.peer_urls.is_empty());
+        peers.sort_by_key(|peer| peer.is_learner);
+        let mut attempts: VecDeque<(usize, Route)> =
+            (0..peers.len()).map(|at| (at, Route::PeerPort)).collect();
+        let mut reasons = Vec::new();
+        while let Some((at, route)) = attempts.pop_front() {
+            let source = &peers[at];
+            let verified = match self.fetch(source, route).await {
+                Ok(incoming) => self.verify(incoming, source, &peers).await,
+                Err(Failure::NoSuchRoute) => {
+                    attempts.push_back((at, Route::ClientPort));
+                    continue;
+                }
+                Err(Failure::Here(reason)) => return Err(reason),
+                Err(Failure::There(reason)) => Err(reason),
+            };
+            let accepted = match verified {
+                Ok(replacement) => accept(replacement, source.clone()).await,
+                Err(reason) => Err(reason),
+            };
+            match accepted {
+                Ok(accepted) => return Ok((accepted, source.id)),
+                Err(reason) => {
+                    tracing::warn!(peer = %source.id, reason, "the database of a peer cannot be used for the repair");
+                    reasons.push(format!("member {}: {reason}", source.id));
+                }
+            }
+        }
+        Err(format!("no peer has provided a usable database ({})", reasons.join("; ")))
+    }
+
+    /// Returns the complete file, which nothing has checked yet.
+    async fn fetch(&self, source: &MemberInfo, route: Route) -> Result<Incoming, Failure> {
         match route {
             Route::PeerPort => self.through_peer_port(source).await,
             Route::ClientPort => self.through_client_port(source).await,
@@ -72,7 +127,7 @@ impl Fetcher<'_> {
 
     async fn through_peer_port(&self, source: &MemberInfo) -> Result<Incoming, Failure> {
         let token = RealRng::new().next_u64();
-        let arrival = self.port.expect(token);
+        let arrival = self.inbox.expect(token);
         self.request(source, Request::Send { to: self.ids.member, token }).await?;
         let time_limit = self.config.raft.request_timeout();
         let Ok(Ok(mut transfer)) = timeout(time_limit, arrival).await else {
@@ -80,18 +135,17 @@ impl Fetcher<'_> {
                 "its database has not arrived within {time_limit:?}; see its log, and check that it reaches the peer URL of this member"
             )));
         };
-        let mut saving = self.begin(source)?;
+        let mut saving = self.begin(source).await?;
         while let Some(bytes) = transfer.next().await.map_err(Failure::There)? {
-            saving.write(&bytes)?;
+            saving = saving.write(&bytes).await?;
         }
-        Ok(saving.incoming)
+        Ok(saving.flush().await?.incoming)
     }
 
     async fn request(&self, source: &MemberInfo, request: Request) -> Result<(), Failure> {
-        let peer_client = peer_client(self.config);
         let mut reason = "it has no peer URL".to_owned();
         for url in &source.peer_urls {
-            match peer_client.repair(url, self.ids.cluster, request.encode()).await {
+            match self.ports.client.repair(url, self.ids.cluster, request.encode()).await {
                 Ok(_) => return Ok(()),
                 Err(rafthttp::Error::Status { status: 404, .. }) => {
                     return Err(Failure::NoSuchRoute);
@@ -105,8 +159,8 @@ impl Fetcher<'_> {
     async fn through_client_port(&self, source: &MemberInfo) -> Result<Incoming, Failure> {
         let mut reasons = Vec::new();
         for url in &source.client_urls {
-            let identities = if url.starts_with("https:") { self.identities.len() } else { 1 };
-            for identity in &self.identities[..identities] {
+            let count = if url.starts_with("https:") { usize::MAX } else { 1 };
+            for identity in self.config.repair.identities.iter().take(count) {
                 match self.call_snapshot(source, url, identity).await {
                     Err(Failure::There(reason)) => reasons.push(format!("{url}: {reason}")),
                     result => return result,
@@ -153,7 +207,7 @@ impl Fetcher<'_> {
                 header.member_id, header.cluster_id
             )));
         }
-        let mut saving = self.begin(source)?;
+        let mut saving = self.begin(source).await?;
         let mut digest = Sha256::new();
         // The last message is the SHA-256 of the others.
         let mut last = Bytes::new();
@@ -163,39 +217,57 @@ impl Fetcher<'_> {
             .map_err(there)?
         {
             digest.update(&last);
-            saving.write(&last)?;
+            saving = saving.write(&last).await?;
             last = response.blob;
         }
         if digest.finalize()[..] != last[..] {
             return Err(Failure::There("its snapshot has a wrong checksum".to_owned()));
         }
-        Ok(saving.incoming)
+        Ok(saving.flush().await?.incoming)
     }
 
-    fn begin(&self, source: &MemberInfo) -> Result<Saving<'_>, Failure> {
+    async fn begin(&self, source: &MemberInfo) -> Result<Saving, Failure> {
         tracing::info!(peer = %source.id, "receiving a database for the repair");
-        // Its index is only known when it is complete.
-        let incoming = self.databases.receive(0).map_err(not_stored)?;
-        Ok(Saving { databases: &self.databases, incoming, reported: Instant::now() })
+        let databases = self.databases.clone();
+        let begin = move || {
+            // Its index is only known when it is complete.
+            let incoming = databases.receive(0).map_err(not_stored)?;
+            Ok(Saving { databases, incoming, unwritten: Vec::new(), reported: Instant::now() })
+        };
+        blocking(begin).await.map_err(Failure::Here)
     }
 }
 
-impl Saving<'_> {
-    fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        self.databases.write(&mut self.incoming, bytes).map_err(not_stored)?;
+impl Saving {
+    async fn write(mut self, bytes: &[u8]) -> Result<Saving, Failure> {
+        self.unwritten.extend_from_slice(bytes);
         if self.reported.elapsed() >= REPORT_INTERVAL {
             self.reported = Instant::now();
             let size = readable::size(self.incoming.file.written());
             set_progress(format!("repairing the database: received {size}"));
         }
-        Ok(())
+        if self.unwritten.len() < WRITE_BYTES { Ok(self) } else { self.flush().await }
+    }
+
+    async fn flush(mut self) -> Result<Saving, Failure> {
+        let write = move || {
+            self.databases.write(&mut self.incoming, &self.unwritten).map_err(not_stored)?;
+            self.unwritten.clear();
+            Ok(self)
+        };
+        blocking(write).await.map_err(Failure::Here)
     }
 }
 
-fn not_stored(error: impl std::fmt::Display) -> Failure {
-    Failure::Here(format!(
-        "the database of a peer cannot be stored next to the damaged one: {error}"
-    ))
+/// Runs work that may wait for the disk. The runtime serves the peers meanwhile.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
+}
+
+fn not_stored(error: impl std::fmt::Display) -> String {
+    format!("the database of a peer cannot be stored next to the damaged one: {error}")
 }
 
 /// The settings of a client that has the certificate of a port, and trusts what that port trusts.

@@ -2,8 +2,8 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `repair-request` | `structure`, a line break, and what was seen; earlier versions also wrote `diverged`, which is not followed |
-//! | `repairs` | the times of the recent repairs, in seconds since 1970, one in each line |
+//! | `repair-request` | the finding: `structure` for damage or `diverged`, a line break, and what was seen |
+//! | `repairs` | in its last line, the time of the last repair in seconds since 1970 |
 //! | `snap/db.broken` | the database that the last repair has replaced |
 
 use std::io;
@@ -13,7 +13,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use platform::{Disk, OpenMode};
 
 use crate::config::Storage;
-use crate::damage::Damage;
+use crate::loops::received_databases::FREE_BYTES_MIN;
+use crate::state::findings::Finding;
 
 /// A larger file is ignored.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -21,12 +22,6 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The free space for the log, in addition to that for a copy of the database. With less, the kept
 /// database is removed.
 const RESERVE_BYTES: u64 = 256 << 20;
-
-/// Repairs within an hour. Damage that returns so often has a cause that no repair removes, and each
-/// costs a peer a transfer. Beyond it the start fails.
-const REPAIRS_PER_HOUR_MAX: usize = 3;
-
-const HOUR: Duration = Duration::from_secs(3600);
 
 /// The files of one member.
 pub(crate) struct Files<'a> {
@@ -42,7 +37,7 @@ impl<'a> Files<'a> {
 
     /// The path of the kept database.
     pub(crate) fn kept_path(&self) -> PathBuf {
-        self.config.snap_dir().join("db.broken")
+        self.config.kept_database_path()
     }
 
     /// Whether there is a kept database.
@@ -66,71 +61,64 @@ impl<'a> Files<'a> {
         }
     }
 
-    /// Fails if a repair of a database of this size is known to fail.
-    pub(crate) fn check_repairable(&self, database_bytes: u64) -> Result<(), String> {
-        self.check_frequency()?;
+    /// Fails if a second database of this size would be rejected, or would fill the disk on its way.
+    pub(super) fn check_room(&self, database_bytes: u64) -> Result<(), String> {
         self.make_room(database_bytes);
+        let needed_bytes = database_bytes.saturating_add(FREE_BYTES_MIN);
         match platform::free_bytes(&self.config.snap_dir()) {
-            Ok(free_bytes) if free_bytes < database_bytes => Err(format!(
-                "a second database of {database_bytes} bytes does not fit into {free_bytes} free bytes"
+            Ok(free_bytes) if free_bytes < needed_bytes => Err(format!(
+                "the database of a peer cannot be stored next to the damaged one: the disk has {free_bytes} free bytes, expected {needed_bytes}"
             )),
             _ => Ok(()),
         }
     }
 
-    pub(super) fn check_frequency(&self) -> Result<(), String> {
-        let recent = self.repairs_within(HOUR, SystemTime::now()).len();
-        if recent < REPAIRS_PER_HOUR_MAX {
-            return Ok(());
-        }
-        Err(format!(
-            "the database was already repaired {recent} times within an hour; check the disk and the memory of this machine"
-        ))
+    /// The size of the database; 0 if it is missing.
+    pub(super) fn database_bytes(&self) -> u64 {
+        let file = self.disk.open(&self.config.database_path(), OpenMode::Read);
+        file.and_then(|file| file.len()).unwrap_or(0)
     }
 
-    /// The size of the database; `None` if it is missing.
-    pub(super) fn database_bytes(&self) -> Option<u64> {
-        self.disk.open(&self.config.database_path(), OpenMode::Read).ok()?.len().ok()
+    /// Stores the finding for the next start, or that there is none. Returns whether that has worked.
+    pub(crate) fn store_finding(&self, finding: Option<&Finding>) -> bool {
+        let path = self.finding_path();
+        let stored = match finding {
+            Some(Finding::Damaged(text)) => self.write(&path, &format!("structure\n{text}\n")),
+            Some(Finding::Diverged(text)) => self.write(&path, &format!("diverged\n{text}\n")),
+            // A file that comes back causes one repair too many, which does no harm.
+            None => self.disk.remove_file(&path),
+        };
+        stored.is_ok() || finding.is_none()
     }
 
-    fn request_path(&self) -> PathBuf {
-        self.config.member_dir().join("repair-request")
-    }
-
-    pub(super) fn write_request(&self, damage: &Damage) -> Result<(), String> {
-        let content = format!("structure\n{}\n", damage.text());
-        let path = self.request_path();
-        self.write(&path, &content)
-            .map_err(|error| format!("cannot write {}: {error}", path.display()))
-    }
-
-    pub(super) fn read_request(&self) -> Option<Damage> {
-        let content = self.read(&self.request_path())?;
+    /// The finding of a previous process.
+    pub(crate) fn stored_finding(&self) -> Option<Finding> {
+        let content = self.read(&self.finding_path())?;
         match content.trim_end().split_once('\n')? {
-            ("structure", text) => Some(Damage::Structure(text.to_owned())),
-            ("diverged", text) => Some(Damage::Diverged(text.to_owned())),
+            ("structure", text) => Some(Finding::Damaged(text.to_owned())),
+            ("diverged", text) => Some(Finding::Diverged(text.to_owned())),
             _ => None,
         }
     }
 
-    /// A request that stays causes one repair too many, which does no harm.
-    pub(super) fn remove_request(&self) {
-        let _ = self.disk.remove_file(&self.request_path());
+    fn finding_path(&self) -> PathBuf {
+        self.config.member_dir().join("repair-request")
     }
 
-    /// The times of the repairs near `now`. The file has the last one, and those of the hour before it.
-    pub(crate) fn repairs_within(&self, span: Duration, now: SystemTime) -> Vec<u64> {
-        let content = self.read(&self.history_path()).unwrap_or_default();
-        let times = content.lines().filter_map(|line| line.parse::<u64>().ok());
-        times.filter(|time| time.abs_diff(seconds(now)) < span.as_secs()).collect()
-    }
-
-    pub(super) fn count_repair(&self, now: SystemTime) {
-        let times = self.repairs_within(HOUR, now).into_iter().chain([seconds(now)]);
-        let content: String = times.map(|time| format!("{time}\n")).collect();
+    /// Records that another database has replaced the damaged one.
+    pub(crate) fn end_repair(&self) {
+        self.store_finding(None);
+        let content = format!("{}\n", seconds(SystemTime::now()));
         if let Err(error) = self.write(&self.history_path(), &content) {
             tracing::warn!(%error, "cannot record the time of the repair");
         }
+    }
+
+    /// Whether the last repair was near `now`.
+    pub(crate) fn was_repaired_within(&self, span: Duration, now: SystemTime) -> bool {
+        let content = self.read(&self.history_path()).unwrap_or_default();
+        let last = content.lines().last().and_then(|line| line.parse::<u64>().ok());
+        last.is_some_and(|time| time.abs_diff(seconds(now)) < span.as_secs())
     }
 
     fn history_path(&self) -> PathBuf {

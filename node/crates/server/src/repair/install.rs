@@ -1,4 +1,4 @@
-//! Replaces the damaged database by a verified one.
+//! Replaces the damaged database by a verified one, before the member starts.
 //!
 //! | after a crash behind this step | the next start |
 //! |---|---|
@@ -16,49 +16,28 @@ use platform::Disk;
 use raftpb::Snapshot;
 use snap::{DatabaseReceiver, Snapshotter};
 
+use crate::bootstrap;
 use crate::config::Storage;
-use crate::index_cache;
-use crate::repair::files::Files;
 use crate::repair::log::Log;
-
-/// A fetched database that has passed all checks.
-pub(super) struct Verified {
-    pub file: DatabaseReceiver,
-    pub snapshot: Snapshot,
-}
 
 pub(super) fn install(
     disk: &Arc<dyn Disk>,
     config: &Storage,
     snapshotter: &Snapshotter,
     log: &mut Log,
-    verified: Verified,
+    file: DatabaseReceiver,
+    snapshot: &Snapshot,
 ) -> Result<(), String> {
-    let sync = |dir: &Path| {
-        disk.sync_dir(dir).map_err(|error| format!("cannot sync {}: {error}", dir.display()))
-    };
     let rename = |from: &Path, to: &Path| {
-        let renamed = disk.rename(from, to);
-        renamed.map_err(|error| format!("cannot rename {}: {error}", from.display()))?;
-        sync(&config.snap_dir())
+        let renamed = disk.rename(from, to).and_then(|()| disk.sync_dir(&config.snap_dir()));
+        renamed.map_err(|error| format!("cannot rename {}: {error}", from.display()))
     };
-    let files = Files::new(disk.as_ref(), config);
-    let database = config.database_path();
-    let received = snapshotter.database_path(verified.snapshot.index());
-    verified.file.sync().map_err(|error| error.to_string())?;
-    rename(verified.file.path(), &received)?;
-
-    let exists = disk.exists(&database);
-    if exists.map_err(|error| format!("cannot access {}: {error}", database.display()))? {
-        rename(&database, &files.kept_path())?;
-    }
-    files.remove_request();
-    // The files of two idle members can have the same fingerprint.
-    index_cache::Files::new(disk.clone(), config.clone()).remove_index();
-    sync(&config.member_dir())?;
-
-    log.record(snapshotter, &verified.snapshot)?;
-    rename(&received, &database)
+    let received = snapshotter.database_path(snapshot.index());
+    file.sync().map_err(|error| error.to_string())?;
+    rename(file.path(), &received)?;
+    bootstrap::keep_database(disk, config).map_err(|error| error.to_string())?;
+    log.record(snapshotter, snapshot)?;
+    rename(&received, &config.database_path())
 }
 
 #[cfg(test)]
@@ -96,7 +75,7 @@ mod tests {
         let mut file = snapshotter.receive_database(0).map_err(|error| error.to_string())?;
         file.write(&bytes).map_err(|error| error.to_string())?;
         let snapshot = Snapshot { metadata: Some(position.clone()), ..Snapshot::default() };
-        install(disk, &config.storage, &snapshotter, &mut log, Verified { file, snapshot })
+        install(disk, &config.storage, &snapshotter, &mut log, file, &snapshot)
     }
 
     /// The database is within the log, beyond it, or of a later term that has replaced entries.
@@ -134,7 +113,7 @@ mod tests {
                         assert!(!is_done || !is_repeated && recovered.applied == index, "{place}");
                         let state = &recovered.hard_state;
                         assert_eq!(state.vote, if state.term == 1 { id } else { 0 }, "{place}");
-                        let kept = Files::new(disk.as_ref(), &config().storage).kept_path();
+                        let kept = config().storage.kept_database_path();
                         let kept = platform::read_all(disk.as_ref(), &kept, 1 << 30).expect(&place);
                         assert!(kept.starts_with(GARBAGE), "{place}");
                         outcomes

@@ -1,9 +1,10 @@
 //! The log of a member that is repaired, and which databases fit it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use backend::{Applied, Backend};
+use membership::Membership;
 use platform::Disk;
 use rafthttp::ClusterId;
 use raftpb::conf::decode_conf_change;
@@ -27,8 +28,8 @@ pub(super) struct Log {
     pub position: Position,
     /// The peer URLs in the last snapshot and in the entries after it.
     pub peer_urls: BTreeSet<String>,
-    /// The members whose removal is committed.
-    pub removed: BTreeSet<MemberId>,
+    /// The members whose removal is committed, with an index that includes it.
+    removed: BTreeMap<MemberId, u64>,
 }
 
 /// The indexes and terms of a log.
@@ -78,10 +79,11 @@ impl Log {
             on_disk.entries.iter().filter(|entry| entry.index <= position.hard_state.commit);
         let removals = committed
             .filter(is_conf_change)
-            .filter_map(|entry| decode_conf_change(entry).ok())
-            .filter(|change| change.change_type() == ConfChangeType::ConfChangeRemoveNode);
-        let mut removed = membership::v2store::removed(&store);
-        removed.extend(removals.map(|change| MemberId(change.node_id)));
+            .filter_map(|entry| Some((decode_conf_change(entry).ok()?, entry.index)))
+            .filter(|(change, _)| change.change_type() == ConfChangeType::ConfChangeRemoveNode);
+        let earlier = membership::v2store::removed(&store).into_iter().map(|id| (id, last.index));
+        let removals = removals.map(|(change, index)| (MemberId(change.node_id), index));
+        let removed = removals.chain(earlier).collect();
         let listed = membership::v2store::members(&store);
         let members = listed.into_iter().chain(changed);
         let ids = Ids {
@@ -95,6 +97,18 @@ impl Log {
             removed,
             peer_urls: members.flat_map(|member| member.peer_urls).collect(),
         })
+    }
+
+    /// Checks the members in a database at `index` against the removals in this log.
+    pub(super) fn check_members(&self, stored: &Membership, index: u64) -> Result<(), String> {
+        let is_removed = |id| self.removed.get(id).is_some_and(|removal| *removal <= index);
+        match stored.members().find(|member| is_removed(&member.id)) {
+            None => Ok(()),
+            Some(removed) => Err(format!(
+                "its database lists member {}, whose removal this log has committed: the peers continue another history, as after --force-new-cluster; stop them",
+                removed.id
+            )),
+        }
     }
 
     /// Records the snapshot of a database that [`Position::check`] has accepted, in the order of the WAL
@@ -133,16 +147,22 @@ fn applied_index(disk: &Arc<dyn Disk>, config: &Config) -> u64 {
 }
 
 impl Position {
-    /// Checks that a database continues the committed part of this log. Its sender has made a
-    /// linearizable read, so one that does not is from another history, such as a restored cluster with
-    /// the same IDs.
-    pub(super) fn check(&self, database: Applied) -> Result<(), String> {
-        let commit = self.hard_state.commit.max(self.snapshot.index);
+    /// Whether this log has committed entries that a database lacks.
+    pub(super) fn is_ahead_of(&self, database: Applied) -> bool {
+        database.index < self.commit()
+    }
+
+    /// Checks that a database continues the committed part of this log or, if it `may_lag`, that the
+    /// log continues the database.
+    pub(super) fn check(&self, database: Applied, may_lag: bool) -> Result<(), String> {
+        let commit = self.commit();
         let commit_term = self.term_at(commit).unwrap_or(0);
         // raft must be able to increment both.
         let is_valid = database.term > 0 && database.term.max(database.index) < u64::MAX >> 1;
         let continues = match database.index.cmp(&commit) {
-            std::cmp::Ordering::Less => false,
+            std::cmp::Ordering::Less => {
+                may_lag && self.term_at(database.index) == Some(database.term)
+            }
             std::cmp::Ordering::Equal => database.term == commit_term,
             std::cmp::Ordering::Greater => database.term >= commit_term,
         };
@@ -163,6 +183,10 @@ impl Position {
         } else {
             HardState { commit, ..self.hard_state }
         }
+    }
+
+    fn commit(&self) -> u64 {
+        self.hard_state.commit.max(self.snapshot.index)
     }
 
     fn last_index(&self) -> u64 {
@@ -192,7 +216,7 @@ mod tests {
 
     #[test]
     fn a_database_must_continue_the_committed_entries() {
-        let fits = |index, term| position().check(Applied { index, term }).is_ok();
+        let fits = |index, term| position().check(Applied { index, term }, false).is_ok();
         assert!(fits(12, 3) && fits(13, 3) && fits(14, 4) && fits(99, 7));
         assert!(!fits(0, 0) && !fits(10, 2) && !fits(11, 2));
         assert!(!fits(12, 4) && !fits(99, 2));

@@ -13,11 +13,23 @@ use tokio::sync::watch;
 /// Older events are dropped; the log has them all.
 const EVENTS_MAX: usize = 100;
 
+/// What a member with a damaged database leaves to the others.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Retreat {
+    #[default]
+    None,
+    FromLeading,
+    /// Its clients too.
+    FromClients,
+}
+
 #[derive(Debug, Default)]
 pub struct HealthState {
     /// The findings of the monitor.
     progress: Mutex<Vec<Finding>>,
     signs: Mutex<BTreeMap<Cause, String>>,
+    /// The decisions of the monitor and of the repair, from which `service` follows.
+    decided: Mutex<(Service, Retreat)>,
     service: watch::Sender<Service>,
     /// A copy for the admission of each call, which must take no lock.
     is_withdrawn: AtomicBool,
@@ -69,15 +81,39 @@ impl HealthState {
         findings
     }
 
+    /// Whether this member reports that its database is damaged.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.signs.lock().contains_key(&Cause::Damaged)
+    }
+
+    /// Whether this member has withdrawn because of its data, and so serves no read at all.
+    pub fn has_withdrawn_its_data(&self) -> bool {
+        self.decided.lock().1 == Retreat::FromClients
+    }
+
     /// Whether another voter should lead instead of this member.
-    pub(crate) fn is_slower_than_peers(&self) -> bool {
-        self.is_slower_than_peers.load(Ordering::Relaxed)
+    pub(crate) fn should_not_lead(&self) -> bool {
+        self.is_slower_than_peers.load(Ordering::Relaxed) || self.decided.lock().1 != Retreat::None
+    }
+
+    pub(crate) fn set_retreat(&self, retreat: Retreat) {
+        self.decide(|decided| decided.1 = retreat);
     }
 
     /// Called with the results of the monitor.
     pub(crate) fn set_progress(&self, findings: Vec<Finding>, service: Service, is_slower: bool) {
         *self.progress.lock() = findings;
         self.is_slower_than_peers.store(is_slower, Ordering::Relaxed);
+        self.decide(|decided| decided.0 = service);
+    }
+
+    fn decide(&self, change: impl FnOnce(&mut (Service, Retreat))) {
+        let mut decided = self.decided.lock();
+        change(&mut decided);
+        let service = match *decided {
+            (Service::Serving, Retreat::FromClients) => Service::Withdrawn,
+            (service, _) => service,
+        };
         self.is_withdrawn.store(service.is_withdrawn(), Ordering::Relaxed);
         // Each stream of a client listens, so only a change is sent.
         self.service.send_if_modified(|known| std::mem::replace(known, service) != service);

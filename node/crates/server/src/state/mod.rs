@@ -3,12 +3,13 @@
 //! ([`peer_diagnostics`]).
 
 pub(crate) mod confirmation;
+pub(crate) mod findings;
 pub(crate) mod health;
 pub(crate) mod peer_diagnostics;
 pub(crate) mod progress;
 pub(crate) mod running_clock;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use auth::Auth;
 use backend::Backend;
@@ -18,7 +19,7 @@ use mvcc::Mvcc;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use crate::damage::{self, Damage};
+use crate::state::findings::{Finding, Findings};
 
 /// The stores of one database.
 pub struct State {
@@ -28,8 +29,7 @@ pub struct State {
     pub cluster: Arc<Cluster>,
     pub alarms: Arc<apply::Alarms>,
     pub auth: Arc<Auth>,
-    /// Damage that the stores do not record themselves.
-    found: OnceLock<Damage>,
+    pub(crate) findings: Findings,
 }
 
 impl State {
@@ -42,26 +42,47 @@ impl State {
             cluster: applier.cluster().clone(),
             alarms: applier.alarms().clone(),
             auth: applier.auth().clone(),
-            found: OnceLock::new(),
+            findings: Findings::default(),
         }
     }
 
-    /// What is known to be wrong with this database.
-    pub(crate) fn damage(&self) -> Option<Damage> {
+    /// The first proof that this database is damaged.
+    pub(crate) fn damage(&self) -> Option<String> {
+        let found = self.findings.damage.lock().clone();
         let missing = || self.mvcc.contradiction().map(|error| error.to_string());
-        let recorded = self.backend.damage().or_else(missing);
-        recorded.map(Damage::Structure).or_else(|| self.found.get().cloned())
+        self.backend.damage().or(found).or_else(missing)
     }
 
     /// Records damage, unless some is known already.
-    pub(crate) fn set_damage(&self, damage: Damage) {
-        let _ = self.found.set(damage);
+    pub(crate) fn set_damage(&self, text: String) {
+        self.findings.damage.lock().get_or_insert(text);
     }
 
-    /// Records an error of the key-value store, if it proves damage.
-    pub(crate) fn note_error(&self, error: &mvcc::Error) {
-        if damage::is_in_store(error) {
-            self.set_damage(Damage::Structure(error.to_string()));
+    /// Ends the finding, after a check of the whole file.
+    pub(crate) fn clear_damage(&self) {
+        self.backend.clear_damage();
+        *self.findings.damage.lock() = None;
+    }
+
+    /// Records an error of the key-value store if it proves damage, and returns whether it does.
+    pub(crate) fn note_error(&self, error: &mvcc::Error) -> bool {
+        if error.is_damage() {
+            self.set_damage(error.to_string());
+        }
+        error.is_damage()
+    }
+
+    /// The damage, or else the difference from the peers.
+    pub(crate) fn finding(&self) -> Option<Finding> {
+        let diverged = || self.findings.divergence.lock().clone().map(Finding::Diverged);
+        self.damage().map(Finding::Damaged).or_else(diverged)
+    }
+
+    /// Takes over the finding of a previous process.
+    pub(crate) fn set_finding(&self, finding: Finding) {
+        match finding {
+            Finding::Damaged(text) => self.set_damage(text),
+            Finding::Diverged(text) => *self.findings.divergence.lock() = Some(text),
         }
     }
 

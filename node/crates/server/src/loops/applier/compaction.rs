@@ -140,8 +140,9 @@ impl Compaction {
                     // records.
                     Ok(false) => return,
                     Err(error) => {
-                        state.note_error(&error);
-                        lifecycle.fatal(format!("hashing before a compaction failed: {error}"));
+                        if !state.note_error(&error) {
+                            lifecycle.fatal(format!("hashing before a compaction failed: {error}"));
+                        }
                         return;
                     }
                 }

@@ -1,4 +1,4 @@
-//! The queue from the raft loop to the applier.
+//! The queue from the raft loop and the repair to the applier.
 
 use std::collections::VecDeque;
 
@@ -17,6 +17,8 @@ pub(crate) enum Job {
     Entries(Vec<Entry>),
     /// Install a snapshot of the leader. Its database has been received.
     Install(Box<Snapshot>),
+    /// Change to the database of a peer that waits for a repair.
+    Replace,
     /// Reply to a read round when `index` is applied.
     Read {
         /// The index of the raft client.

@@ -98,6 +98,11 @@ impl Publisher {
         });
     }
 
+    /// Reports entries as done to raft only. They are not applied, so reads must not pass them.
+    pub(super) fn publish_passed_over(&self, index: u64) {
+        self.raft.applied(index, &mut Vec::new());
+    }
+
     /// Publishes the index of an installed snapshot.
     pub(super) fn publish_snapshot(&self, applied: u64) {
         self.progress.set_committed(applied);
