@@ -116,7 +116,18 @@ impl Mirror<'_> {
         let mut member = endpoints.connect()?;
         let cluster_id = member.cluster_id.clone();
         alarm::report_existing(&member)?;
-        let first = self.receive(&member).map_err(Interruption::into_error)?;
+        let mut untried = self.flags.source.target()?.endpoints.len();
+        let first = loop {
+            untried -= 1;
+            match self.receive(&member) {
+                // The member may be damaged.
+                Err(Interruption::Connection(error)) if untried > 0 => {
+                    note(format_args!("no snapshot from {}: {error:#}", member.endpoint));
+                    member = endpoints.connect_to(&cluster_id)?;
+                }
+                result => break result.map_err(Interruption::into_error)?,
+            }
+        };
         let mut copy = Some(first);
         loop {
             match self.follow(&member, &mut copy) {

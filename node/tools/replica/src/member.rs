@@ -1,5 +1,6 @@
 //! The connection to a member.
 
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -65,6 +66,7 @@ pub struct Member {
     link: Link,
     target: Target,
     pub endpoint: String,
+    pub id: u64,
     pub cluster_id: String,
 }
 
@@ -129,14 +131,17 @@ impl Member {
             link: target.open(endpoint).await?,
             target: target.clone(),
             endpoint: endpoint.to_owned(),
+            id: 0,
             cluster_id: String::new(),
         };
         member.log_in().await?;
-        let found = format!("{:016x}", member.linearizable_read().await?.cluster_id);
+        let header = member.linearizable_read().await?;
+        let found = format!("{:016x}", header.cluster_id);
         if let Some(expected) = expected.filter(|expected| *expected != found) {
             let text = format!("it is a member of cluster {found}, expected {expected}");
             return Err(Error::Broken(text));
         }
+        member.id = header.member_id;
         member.cluster_id = found;
         Ok(member)
     }
@@ -158,6 +163,18 @@ impl Member {
         request: &impl Message,
     ) -> Result<R, Error> {
         self.link.unary(path, request).await
+    }
+
+    /// Connects to each other voter among the endpoints, when the iterator reaches it. It has applied
+    /// the writes that were acknowledged before. A learner rejects the read that ensures this.
+    pub fn other_voters(&self) -> impl Iterator<Item = Member> {
+        // The address of a load balancer leads to a member that has its own endpoint too.
+        let mut seen = BTreeSet::from([self.id]);
+        let open = |endpoint: &String| {
+            wait(Member::open(endpoint, &self.target, Some(&self.cluster_id))).ok()
+        };
+        let others = self.target.endpoints.iter().filter(|endpoint| **endpoint != self.endpoint);
+        others.filter_map(open).filter(move |other| seen.insert(other.id))
     }
 
     /// The current revision of the cluster.

@@ -9,7 +9,7 @@ use api::leasepb::Lease;
 use api::mvccpb::Event;
 use backend::Bucket;
 use prost::Message as _;
-use replica::database::{Database, check_storage_version};
+use replica::database::{Damaged, Database, check_storage_version};
 use replica::directory::NewDirectory;
 use replica::member::{Member, STREAM_TIMEOUT};
 use replica::watch::Watch;
@@ -85,7 +85,16 @@ impl Copy {
         let (_, written) = member.save_snapshot(&file, |_, _| ())?;
         // Otherwise the switch would wait for these writes.
         std::fs::File::open(&file).and_then(|file| file.sync_all()).map_err(fatal)?;
-        let database = Database::open_any(&file, written.arrived).map_err(fatal)?;
+        let database = Database::open_any(&file, written.arrived).map_err(|error| {
+            let Some(damaged) = error.downcast_ref::<Damaged>() else {
+                return fatal(error);
+            };
+            for line in &damaged.lines {
+                note(format_args!("damaged: {line}"));
+            }
+            // Another member may be intact.
+            Interruption::Connection(error)
+        })?;
         let mut leases = BTreeSet::new();
         let scanned = database.writer.scan(Bucket::Lease, &[0], None, &mut |key, _| {
             leases.extend(key.try_into().map(i64::from_be_bytes));
