@@ -1,8 +1,8 @@
 //! `quorate util`: commands for the data directory of a stopped member.
 //!
 //! `quorate util recover` turns the data directory of one surviving member into a cluster of one
-//! after a permanent loss of the quorum. etcd's `etcdutl` has the other commands; it works on the
-//! same files.
+//! after a permanent loss of the quorum. `quorate util check` verifies the checksums of a directory
+//! or a snapshot. etcd's `etcdutl` has the other commands; it works on the same files.
 //!
 //! ```text
 //!   recover ── command line, checks, output
@@ -18,6 +18,7 @@
 //! The crate uses no network.
 #![forbid(unsafe_code)]
 
+mod check;
 mod copy;
 mod raise;
 mod readonly;
@@ -46,6 +47,7 @@ struct Util {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    Check(check::Flags),
     Recover(recover::Flags),
     SetOwner(set_owner::Flags),
 }
@@ -55,12 +57,23 @@ pub fn definition() -> clap::Command {
     Util::command()
 }
 
-/// Runs the command with the arguments after `util`.
+/// Runs the command with the arguments after `util`. `check` exits the process unless it succeeds,
+/// because it has two exit codes for that.
 ///
 /// # Errors
 /// An invalid command line, or a command that failed; the text explains what to do.
 pub fn main(arguments: &[String]) -> Result<()> {
-    match cli::parse::<Util>(arguments)?.command {
+    let parsed = cli::parse::<Util>(arguments).inspect_err(|error| {
+        // The caller exits with 1, which for this command means damage; clap exits with 2.
+        if error.use_stderr() && arguments.first().is_some_and(|name| name == "check") {
+            error.exit();
+        }
+    });
+    match parsed?.command {
+        Command::Check(flags) => {
+            check::main(&flags);
+            Ok(())
+        }
         Command::Recover(flags) => recover::main(flags),
         Command::SetOwner(flags) => set_owner::main(flags),
     }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   show     the state of each disk, and what would be lost; without IDs the command ends here
-//!   check    the IDs match a disk, no process uses it, no other disk has more entries
+//!   check    the IDs match an intact disk, no process uses it, no other disk has more entries
 //!   copy     the whole data directory
 //!   write    apply the log, raise the revision, and remove all other members
 //! ```
@@ -124,13 +124,16 @@ fn recover(
 ) -> Result<Option<Paths>> {
     let mut survivors = Vec::new();
     for paths in &options.paths {
-        let found = survey(disk, paths)
+        let found = survey_and_verify(disk, paths, show)
             .with_context(|| format!("cannot recover from {}", paths.data_dir.display()))?;
         show(&describe(&found));
+        if !found.damage.is_empty() {
+            show(&format!("  next     {}\n", damage_remedy(disk, paths)));
+        }
         survivors.push(found);
     }
     let Some((member, cluster)) = options.target else {
-        for survivor in &survivors {
+        for survivor in survivors.iter().filter(|survivor| survivor.damage.is_empty()) {
             show(&consequences(survivor, &survivors, options.uncommitted));
         }
         show(&suggestion(&survivors, options.uncommitted));
@@ -154,6 +157,12 @@ fn recover(
         !chosen.removed.contains(&member),
         "member {member} was removed from cluster {cluster:x}: its data is old, and its ID cannot be used again. Nothing was changed"
     );
+    // The recovery reads all records, so it would stop halfway. Not even --accept-loss helps.
+    ensure!(
+        chosen.damage.is_empty(),
+        "the database of member {member} is damaged; {}. Nothing was changed",
+        damage_remedy(disk, &chosen.paths)
+    );
     show(&consequences(chosen, &survivors, options.uncommitted));
     let objections = objections(chosen, &survivors);
     ensure!(
@@ -163,6 +172,47 @@ fn recover(
     );
     show(&write(disk, options, chosen, unix_time, free)?);
     Ok(Some(chosen.paths.clone()))
+}
+
+/// Reads a disk and verifies its whole database, of which a survey reads only a few records.
+fn survey_and_verify(
+    disk: &Arc<dyn Disk>,
+    paths: &Paths,
+    show: &mut dyn FnMut(&str),
+) -> Result<Survey> {
+    let damage_in = |file: &Path| {
+        backend::check_file(&**disk, file).map(|report| mvcc::describe_damage(&report))
+    };
+    match survey(disk, paths) {
+        // The log rebuilds the database.
+        Ok(found) if found.database_bytes == 0 => Ok(found),
+        Ok(found) => Ok(Survey { damage: damage_in(&found.database)?, ..found }),
+        Err(error @ (survey::Error::Backend(_) | survey::Error::Membership(..)))
+            if !error.is_locked() =>
+        {
+            let damage = damage_in(&paths.database()).unwrap_or_default();
+            if damage.is_empty() {
+                return Err(error.into());
+            }
+            show(&format!("disk       {}\n{}", shown(&paths.data_dir), damage_lines(&damage)));
+            bail!("{error}; leave out this --data-dir and {}", damage_remedy(disk, paths))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn damage_lines(damage: &[String]) -> String {
+    damage.iter().map(|line| format!("  damaged  {line}\n")).collect()
+}
+
+fn damage_remedy(disk: &Arc<dyn Disk>, paths: &Paths) -> String {
+    if !wal::is_complete(&**disk, &paths.wal()) {
+        return "recover another disk, or restore a backup".to_owned();
+    }
+    format!(
+        "recover another disk, or move {} away and run this command again: the log has all entries, and rebuilds it",
+        shown(&paths.database())
+    )
 }
 
 /// Copies the data directory, then changes it.
@@ -298,6 +348,7 @@ fn describe(survivor: &Survey) -> String {
         survivor.applied.index,
         readable::size(survivor.database_bytes)
     );
+    text.push_str(&damage_lines(&survivor.damage));
     for other in &survivor.members {
         let _ = writeln!(
             text,
@@ -418,8 +469,13 @@ fn objections(chosen: &Survey, survivors: &[Survey]) -> Vec<String> {
     for other in survivors {
         let more = more_than(other, chosen);
         if more > 0 {
+            let advice = if other.damage.is_empty() {
+                "; recover that member instead"
+            } else {
+                ", but its database is damaged"
+            };
             objections.push(format!(
-                "member {} has {} that member {} does not have; recover that member instead",
+                "member {} has {} that member {} does not have{advice}",
                 other.member,
                 count(more, "entry", "entries"),
                 chosen.member
@@ -441,6 +497,7 @@ fn suggestion(survivors: &[Survey], uncommitted: Uncommitted) -> String {
         .iter()
         .rev()
         .filter(|survivor| !survivor.removed.contains(&survivor.member))
+        .filter(|survivor| survivor.damage.is_empty())
         .max_by_key(|survivor| (survivor.last_term(), survivor.last_index()));
     let Some(best) = best else {
         return "Nothing was changed. None of the disks can be recovered.\n".to_owned();
@@ -470,12 +527,12 @@ fn suggestion(survivors: &[Survey], uncommitted: Uncommitted) -> String {
 }
 
 /// A path as text that is safe in a terminal.
-fn shown(path: &Path) -> String {
+pub(crate) fn shown(path: &Path) -> String {
     escape(path.as_os_str().as_bytes())
 }
 
 /// A path as one word of a shell, which is also safe in a terminal.
-fn shell_word(path: &Path) -> String {
+pub(crate) fn shell_word(path: &Path) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.,:/".contains(letter);
     match path.to_str().filter(|text| printable(text) == *text) {
         Some(text) if text.chars().all(is_plain) => text.to_owned(),
@@ -489,7 +546,7 @@ fn count(number: u64, one: &str, many: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use api::etcdserverpb::{InternalRaftRequest, PutRequest};
     use backend::Backend;
     use membership::{Change, Membership, bootstrap_entries};
@@ -531,7 +588,7 @@ mod tests {
     }
 
     /// Creates the disk of a member with a number of log entries in term 1 and this commit index.
-    fn disk_of(disk: &Arc<dyn Disk>, name: &str, entries: u64, committed: u64) -> Paths {
+    pub(crate) fn disk_of(disk: &Arc<dyn Disk>, name: &str, entries: u64, committed: u64) -> Paths {
         let paths = Paths { data_dir: format!("/{name}").into(), wal_dir: None };
         disk.create_dir_all(&paths.snap()).expect("a folder");
         let local = id(name);
@@ -560,6 +617,30 @@ mod tests {
         }
         committer.commit().expect("committed");
         paths
+    }
+
+    /// Adds keys that fill several pages, without entries in the log.
+    pub(crate) fn add_accounts(disk: &Arc<dyn Disk>, paths: &Paths) {
+        let (backend, mut writer, mut committer) =
+            Backend::open(disk.clone(), &paths.database(), backend::Options::default())
+                .expect("a database");
+        let (_, mut keys, _) = mvcc::Mvcc::open(backend, &mut writer).expect("valid records");
+        for number in 0..40 {
+            let value = format!("balance={number:02}{:900}", "");
+            let mut txn = keys.txn(&mut writer);
+            txn.put(format!("account-{number}").into(), value.into(), 0).expect("a put");
+            txn.end();
+        }
+        writer.end_local();
+        committer.commit().expect("committed");
+    }
+
+    /// Changes one bit of the first occurrence of a text.
+    pub(crate) fn flip(disk: &Arc<dyn Disk>, path: &Path, text: &[u8]) {
+        let bytes = platform::read_all(&**disk, path, u64::MAX).expect("a file");
+        let at = bytes.windows(text.len()).position(|seen| seen == text).expect("the text");
+        let file = disk.open(path, OpenMode::ReadWrite).expect("a file");
+        file.write_all_at(&[bytes[at] ^ 1], at as u64).expect("written");
     }
 
     fn options_for(paths: &[&Paths], member: MemberId) -> Options {
@@ -774,6 +855,34 @@ mod tests {
         options.target = None;
         let shown = run(&disk, &options, SPACE).expect("the disks are shown");
         assert!(shown.contains("None of the disks can be recovered"), "{shown}");
+    }
+
+    #[test]
+    fn a_damaged_database_is_named_and_not_recovered_or_suggested() {
+        // The survey itself reads the last key, but not the other one.
+        for number in ["10", "39"] {
+            let disk = memory();
+            let intact = disk_of(&disk, "a", 6, 6);
+            let damaged = disk_of(&disk, "b", 9, 6);
+            add_accounts(&disk, &damaged);
+            flip(&disk, &damaged.database(), format!("balance={number}").as_bytes());
+            let mut options = options_for(&[&intact, &damaged], id("b"));
+            options.accept_loss = true;
+            let mut output = String::new();
+            let mut show = |text: &str| output.push_str(text);
+            let result = recover(&disk, &options, Duration::ZERO, &|_| Ok(SPACE), &mut show);
+            let error = format!("{:#}", result.expect_err("damage"));
+            assert!(error.contains("is damaged") && error.contains("rebuilds it"), "{error}");
+            assert!(output.contains(&format!("key \"account-{number}\"")), "{output}");
+            assert!(!disk.exists(Path::new("/b.before-recover-0")).expect("a look"));
+            if number == "10" {
+                let shown = run(&disk, &Options { target: None, ..options }, SPACE).expect("shown");
+                assert!(shown.contains(&format!("--member-id {}", id("a"))), "{shown}");
+            }
+
+            disk.remove_file(&damaged.database()).expect("the database exists");
+            run(&disk, &options_for(&[&damaged], id("b")), SPACE).expect("the log is complete");
+        }
     }
 
     #[test]

@@ -75,6 +75,8 @@ pub struct Survey {
     pub is_database_stale: bool,
     /// Whether clients have written keys through the v2 API, which the database does not have.
     pub has_v2_keys: bool,
+    /// The damaged pages of the database. Only a recovery reads all records to find them.
+    pub(crate) damage: Vec<String>,
 }
 
 /// Why a data directory cannot be read.
@@ -272,6 +274,7 @@ pub(crate) fn read(
         database_bytes: backend.size_bytes(),
         is_database_stale: false,
         has_v2_keys,
+        damage: Vec::new(),
     })
 }
 
@@ -302,6 +305,7 @@ fn of_complete_log(paths: &Paths, log: wal::Recovered) -> Survey {
         database_bytes: 0,
         is_database_stale: false,
         has_v2_keys: !v2_keys.is_empty(),
+        damage: Vec::new(),
     }
 }
 
