@@ -3318,7 +3318,7 @@ spec:
                     maxLength: 2048
                     type: string
                   verification:
-                    description: 'Checksum: the downloaded snapshot had the member''s checksum, and valid pages and records. HashKV: it also had the member''s hash of the keys, which a compaction during the backup can make unavailable. Default: HashKV.'
+                    description: 'Checksum: the downloaded snapshot had the member''s SHA-256, and valid pages and records. PageChecksums: every page also matched its own checksum. Without those, as from etcd, it also had the hash of the keys of another voter (OtherVoter) or only of the same member (HashKV), or the voters had different hashes (Disputed). Default: HashKV.'
                     maxLength: 64
                     type: string
                 required:

@@ -214,6 +214,9 @@ fn completed(backup: &QuorateBackup, manifest: &str, status: &mut QuorateBackupS
 fn saved(snapshot: &Snapshot) -> State {
     let limit = match snapshot.verification.as_deref() {
         Some("Checksum") => " by its checksum; the member no longer had a hash of that revision",
+        Some("Disputed") => {
+            " by its checksum only: the voters have different hashes, so it may have damaged values; compare them with `etcdctl endpoint hashkv --cluster`"
+        }
         _ => "",
     };
     let message = format!("saved and verified revision {}{limit}", snapshot.revision);

@@ -232,14 +232,20 @@ impl Manifest {
     }
 }
 
-/// How a snapshot was verified, after it was downloaded again.
+/// How a snapshot was verified. In each case it was downloaded again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Verification {
-    /// As `Checksum`, and its keys have the member's hash.
+    /// As `Checksum`, and every page has its own checksum and matches it.
+    PageChecksums,
+    /// As `Checksum`, and its keys have the hash of another voter.
+    OtherVoter,
+    /// As `Checksum`, but another voter has another hash, and no third one shows which is right.
+    Disputed,
+    /// As `Checksum`, and its keys have the member's hash. Damage on that member is not noticed.
     #[default]
     #[serde(rename = "HashKV")]
     HashKv,
-    /// It has the member's checksum, and all its pages and records are valid. The methods of later
+    /// It has the member's SHA-256, and all its pages and records are valid. The methods of later
     /// versions include that.
     #[serde(other)]
     Checksum,

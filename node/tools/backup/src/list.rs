@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 
 use crate::catalog::{Backup, Catalog, Unreadable};
-use crate::layout::Directory;
+use crate::layout::{Directory, Verification};
 use crate::store::{self, Store};
 
 #[derive(Debug, Args)]
@@ -51,13 +51,19 @@ fn row(store: &Store, backup: &Backup) -> String {
     } else {
         "encrypted"
     };
+    let state = if backup.is_lost {
+        "LOST"
+    } else if manifest.verification == Verification::Disputed {
+        "DISPUTED"
+    } else {
+        "verified"
+    };
     format!(
-        "  {}  {:.0}  revision {}  {}  {encryption}  {}",
+        "  {}  {:.0}  revision {}  {}  {encryption}  {state}",
         backup.name,
         manifest.time,
         manifest.revision,
         readable::size(manifest.size_bytes),
-        if backup.is_lost { "LOST" } else { "verified" }
     )
 }
 

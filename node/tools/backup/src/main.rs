@@ -24,6 +24,7 @@ mod catalog;
 mod check;
 mod choice;
 mod codec;
+mod comparison;
 mod config_file;
 mod delete;
 mod download;

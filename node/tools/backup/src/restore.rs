@@ -8,12 +8,13 @@ mod seen;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use api::authpb::{User, UserAddOptions};
 use backend::{Bucket, Writer};
 use clap::Args;
 use jiff::Timestamp;
 use prost::Message as _;
+use replica::database::Damaged;
 use replica::directory::NewDirectory;
 use serde_json::json;
 
@@ -154,7 +155,10 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
 
     let file = directory.prepare()?;
     directory.try_wal_dir()?;
-    let mut database = snapshot::download(&store, &key, &sha256, &file, progress)?;
+    let mut database =
+        snapshot::download(&store, &key, &sha256, &file, progress).map_err(|error| {
+            if error.is::<Damaged>() { anyhow!("{error}; use another backup") } else { error }
+        })?;
     let auth = AuthVersion::of_database(&database.writer)?;
     if auth.is_enabled() {
         adapt_auth(&mut database.writer, flags)?;

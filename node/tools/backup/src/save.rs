@@ -2,28 +2,32 @@
 //!
 //! ```text
 //! member ── Snapshot ──▶ scratch file ── encode ──▶ store ── decode ──▶ scratch database
-//!    └───── HashKV at the revision of the file ─────── must equal ─────────────┘
+//!    └── HashKV ── must equal ──┘
 //! ```
 //!
 //! The snapshot goes to a file first, because the member cannot reuse pages while it sends, and
 //! because its hash is comparable only until the next compaction. Neither should depend on the
-//! speed of the store. If the member has no comparable hash any more, its checksum at the end of
-//! the snapshot still shows that the file is intact.
+//! speed of the store.
+//!
+//! A snapshot that is damaged, or that [the other voters](crate::comparison) contradict, is replaced
+//! by one from the next endpoint before anything is uploaded. The download has the SHA-256 of the
+//! compared file, and its pages are verified again.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use api::etcdserverpb::{HashKvRequest, HashKvResponse};
 use clap::Args;
 use jiff::Timestamp;
-use replica::database::Database;
+use replica::database::Damaged;
 use replica::member::{self, Endpoints, Member};
 use tempfile::TempDir;
 
-use crate::codec::{Hashing, hex};
+use crate::codec::{Codec, Hashing, hex};
+use crate::comparison::{self, Verified};
 use crate::head;
 use crate::history::{Diverged, History, Point};
 use crate::inventory::Inventory;
@@ -32,13 +36,11 @@ use crate::progress::Progress;
 use crate::snapshot::{self, WrongObject};
 use crate::store::{self, Store, twice};
 
-/// Attempts to receive a snapshot. A restart of the member makes one fail.
-const ATTEMPTS: usize = 4;
+/// Attempts to receive a snapshot, unless there are more endpoints. A restart of the member makes
+/// one fail.
+const ATTEMPTS_MIN: usize = 4;
 /// Together the pauses outlast an election.
 const PAUSE: Duration = Duration::from_secs(1);
-
-/// The member reads its whole database for a hash.
-const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Args)]
 pub(crate) struct Flags {
@@ -62,9 +64,14 @@ pub(crate) struct Flags {
 /// The facts about a snapshot that was received from a member.
 struct Received {
     checksum: [u8; 32],
-    database: Database,
     member: Member,
     time: Timestamp,
+    revision: i64,
+    /// The sum of the state at that revision.
+    sum: u64,
+    /// Why the snapshot does not continue the history in the store.
+    diverged: Option<Diverged>,
+    verified: Verified,
 }
 
 /// Returns the manifest as JSON.
@@ -81,20 +88,14 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     let ends = [history.last_snapshot(&store)?, head.as_ref().map(Point::from)];
     let scratch = scratch_in(flags.scratch_dir.as_deref())?;
     let file = scratch.path().join("db");
-    let Received { checksum, database, member, time } =
-        receive_with_retries(&flags.member, &file, progress)?;
-    let revision = database.mvcc.revision();
-    let of_member = hash_of(&member, &database, progress);
-    let sum = database.state()?.sum();
-    let ends = ends.iter().flatten();
-    let ends = ends.filter(|end| end.cluster_id == member.cluster_id);
-    if let Some(end) = ends.max_by_key(|end| (end.revision, end.state.is_some()))
-        && let Err(error) = end
-            .check(&store.codec, revision, |at| Ok(database.state_at(at)?.map(|state| state.sum())))
-    {
-        history = history.next(&flags.directory, &error.downcast::<Diverged>()?);
+    let mut damaged = BTreeSet::new();
+    let receive = |member| receive(member, &file, &ends, &store.codec, &mut damaged, progress);
+    let Received { checksum, member, time, revision, sum, diverged, verified } =
+        receive_with_retries(&flags.member, receive, progress)?;
+    let Verified { hash, verification } = verified;
+    if let Some(diverged) = diverged {
+        history = history.next(&flags.directory, &diverged);
     }
-    drop(database);
 
     progress.step("uploading the snapshot");
     let directory = &history.directory;
@@ -111,21 +112,18 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     let sha256 = hex(encoded.finish()?);
 
     std::fs::remove_file(&file)?;
-    let verified = match snapshot::download(&store, &key, &sha256, &file, progress) {
+    let restored = match snapshot::download(&store, &key, &sha256, &file, progress) {
         // This says nothing about the upload, which may be the only copy.
         Err(error) if !error.is::<WrongObject>() => {
             return Err(error.context(format!(
                 "{key} with the SHA-256 {sha256} stays in the store, but could not be verified"
             )));
         }
-        restored => restored.and_then(|mut restored| {
-            let (hash, verification) = compare(&mut restored, of_member)?;
-            Ok((restored, hash, verification))
-        }),
+        restored => restored,
     };
     // Another attempt may have completed meanwhile, and a backup has only one snapshot.
     let other = twice(|| saved(&store, flags)).unwrap_or_default();
-    if (verified.is_err() || other.is_some())
+    if (restored.is_err() || other.is_some())
         && let Err(error) = store.delete([key.clone()])
     {
         eprintln!("{key} remains in the store: {error:#}");
@@ -133,7 +131,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     if let Some(manifest) = other {
         return Ok(serde_json::to_string(&manifest)?);
     }
-    let (restored, hash, verification) = verified.context("the verification failed")?;
+    let restored = restored.context("the verification failed")?;
     let manifest = Manifest {
         key,
         size_bytes,
@@ -175,86 +173,62 @@ fn saved(store: &Store, flags: &Flags) -> Result<Option<Manifest>> {
     Ok(None)
 }
 
+/// Tries the endpoints in turn. A disputed snapshot is better than none, so it is accepted when its
+/// endpoint has its second turn: no other has had a better one then.
 fn receive_with_retries(
     flags: &member::Flags,
-    file: &Path,
+    mut receive: impl FnMut(Member) -> Result<Received>,
     progress: &Progress,
 ) -> Result<Received> {
+    let count = flags.target().map_or(0, |target| target.endpoints.len());
+    let attempts = ATTEMPTS_MIN.max(count + 1);
     let mut endpoints = Endpoints::new(flags);
-    let mut attempt = || receive(endpoints.connect()?, file, progress);
-    for _ in 1..ATTEMPTS {
-        match attempt() {
+    let mut disputed = BTreeSet::new();
+    let mut attempt = |is_last: bool| {
+        let member = endpoints.connect()?;
+        let endpoint = member.endpoint.clone();
+        let received = receive(member).with_context(|| endpoint.clone())?;
+        if received.verified.verification == Verification::Disputed {
+            let is_first_turn = disputed.insert(endpoint.clone());
+            ensure!(is_last || !is_first_turn, "{endpoint}: no other voter confirms its hash");
+            eprintln!("warning: {}", comparison::DISPUTED);
+        }
+        Ok(received)
+    };
+    for _ in 1..attempts {
+        match attempt(false) {
             Ok(received) => return Ok(received),
             Err(error) => progress.step(format!("trying again: {error:#}")),
         }
         std::thread::sleep(PAUSE);
     }
-    attempt().with_context(|| format!("cannot get a snapshot in {ATTEMPTS} attempts"))
+    attempt(true).with_context(|| format!("cannot get a snapshot in {attempts} attempts"))
 }
 
-fn receive(member: Member, file: &Path, progress: &Progress) -> Result<Received> {
+/// `ends` are the last snapshot and the end of the archive in the store. `damaged` has the IDs of the
+/// members whose snapshots have failed their checksums; their hashes dispute no other snapshot.
+fn receive(
+    member: Member,
+    file: &Path,
+    ends: &[Option<Point>],
+    codec: &Codec,
+    damaged: &mut BTreeSet<u64>,
+    progress: &Progress,
+) -> Result<Received> {
     progress.step(format!("receiving a snapshot from {}", member.endpoint));
     let (time, written) = member.save_snapshot(file, |done, all| progress.advance(done, all))?;
-    progress.step("checking the database");
-    Ok(Received {
-        checksum: written.checksum,
-        database: Database::open(file, written.arrived)?,
-        member,
-        time,
-    })
-}
-
-/// The member's hash at the revision of the snapshot, if it still has one. Another snapshot would
-/// not help a database that takes longer to send than from one compaction to the next.
-fn hash_of(member: &Member, snapshot: &Database, progress: &Progress) -> Option<HashKvResponse> {
-    progress.step("requesting the member's hash");
-    let revision = snapshot.mvcc.revision();
-    let compacted = snapshot.mvcc.compact_revision();
-    // For the revision of a compaction, a member returns the hash from before that compaction.
-    let request = HashKvRequest { revision: if revision == compacted { 0 } else { revision } };
-    let call = member.unary::<HashKvResponse>("/etcdserverpb.Maintenance/HashKV", &request);
-    let cause = match member.while_alive(HASH_TIMEOUT, call) {
-        Ok(hash) if hash.hash_revision == revision && hash.compact_revision == compacted => {
-            return Some(hash);
-        }
-        // Without keys, the hash depends on the progress of the compaction.
-        Ok(hash)
-            if hash.hash_revision == revision
-                && (compacted..revision).contains(&hash.compact_revision)
-                && snapshot.mvcc.keys() > 0 =>
-        {
-            return Some(hash);
-        }
-        Ok(_) => "its hash covers other revisions, as after a compaction".to_owned(),
-        Err(error) => format!("{error:#}"),
-    };
-    eprintln!(
-        "the member has no hash of revision {revision}, so only its checksum is compared: {cause}"
-    );
-    None
-}
-
-/// Returns the hash of the snapshot, and what it was compared with.
-fn compare(
-    restored: &mut Database,
-    of_member: Option<HashKvResponse>,
-) -> Result<(u32, Verification)> {
-    let (own, revision) = restored.mvcc.hash_by_revision(0)?;
-    let Some(expected) = of_member else {
-        return Ok((own.hash, Verification::Checksum));
-    };
-    let mut found = own;
-    if expected.compact_revision > own.compact_revision {
-        // The hash does not depend on whether the records are removed yet.
-        restored.keys.compact(&mut restored.writer, expected.compact_revision)?;
-        found = restored.mvcc.hash_by_revision(0)?.0;
-    }
-    ensure!(
-        (found.hash, revision) == (expected.hash, expected.hash_revision),
-        "the restored database has the hash {} at revision {revision}, expected the member's hash {} at revision {}; compare the members with `etcdctl endpoint hashkv`",
-        found.hash,
-        expected.hash,
-        expected.hash_revision
-    );
-    Ok((own.hash, Verification::HashKv))
+    let database = snapshot::open(file, written.arrived, progress).inspect_err(|error| {
+        damaged.extend(error.is::<Damaged>().then_some(member.id));
+    })?;
+    let revision = database.mvcc.revision();
+    let of_member = comparison::hash_of(&member, &database, progress);
+    let sum = database.state()?.sum();
+    let ends = ends.iter().flatten().filter(|end| end.cluster_id == member.cluster_id);
+    let end = ends.max_by_key(|end| (end.revision, end.state.is_some()));
+    let sum_at = |at| Ok(database.state_at(at)?.map(|state| state.sum()));
+    let error = end.and_then(|end| end.check(codec, revision, sum_at).err());
+    let diverged = error.map(anyhow::Error::downcast::<Diverged>).transpose()?;
+    let voters = member.other_voters().filter(|voter| !damaged.contains(&voter.id));
+    let verified = comparison::compare(database, of_member, voters, progress)?;
+    Ok(Received { checksum: written.checksum, member, time, revision, sum, diverged, verified })
 }

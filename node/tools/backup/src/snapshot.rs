@@ -4,7 +4,8 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use replica::database::Database;
+use mvcc::Arrived;
+use replica::database::{Damaged, Database};
 use replica::snapshot_file::SnapshotFile;
 
 use crate::codec::{Hashing, hex};
@@ -23,7 +24,7 @@ impl std::fmt::Display for WrongObject {
     }
 }
 
-/// Downloads a snapshot into a file, checks both of its checksums, and opens it.
+/// Downloads a snapshot into a file, checks both of its SHA-256 sums, and opens it.
 pub(crate) fn download(
     store: &Store,
     key: &str,
@@ -50,6 +51,15 @@ pub(crate) fn download(
         ))
     );
     let written = decoded.context("cannot unpack the snapshot")?.finish()?;
+    open(file, written.arrived, progress)
+}
+
+/// Verifies all pages of a snapshot, and logs the keys in the damaged ones.
+pub(crate) fn open(file: &Path, arrived: Arrived, progress: &Progress) -> Result<Database> {
     progress.step("checking the database");
-    Database::open(file, written.arrived)
+    Database::open(file, arrived).inspect_err(|error| {
+        for line in error.downcast_ref::<Damaged>().iter().flat_map(|damaged| &damaged.lines) {
+            eprintln!("damaged: {line}");
+        }
+    })
 }

@@ -192,7 +192,7 @@ pub struct Snapshot {
     /// Hash of the keys at that revision in the restored database, as HashKV computes it.
     pub hash: i64,
 
-    /// Checksum: the downloaded snapshot had the member's checksum, and valid pages and records. HashKV: it also had the member's hash of the keys, which a compaction during the backup can make unavailable. Default: HashKV.
+    /// Checksum: the downloaded snapshot had the member's SHA-256, and valid pages and records. PageChecksums: every page also matched its own checksum. Without those, as from etcd, it also had the hash of the keys of another voter (OtherVoter) or only of the same member (HashKV), or the voters had different hashes (Disputed). Default: HashKV.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub verification: Option<String>,

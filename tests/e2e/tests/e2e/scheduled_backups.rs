@@ -3,6 +3,7 @@
 //! `tests/release/test_backups.py` runs it under systemd.
 
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -80,6 +81,51 @@ fn takes_over_and_restores(kind: Kind) {
     let elsewhere = format!("--data-dir={}", site.path("third").display());
     let restore = ["restore", &name, &elsewhere, &peer_urls, "--latest", "--backup", &old[1]];
     assert!(site.ok(&restore).contains("\"revision\":3"));
+}
+
+#[test]
+fn a_backup_from_a_damaged_member_is_taken_from_another() {
+    // The pages of etcd have no checksums, so only the other voters show its damage.
+    for (kind, verification) in [(Kind::Quorate, "PageChecksums"), (Kind::Etcd, "OtherVoter")] {
+        let Some(cluster) = tool("etcdctl").and_then(|_| Cluster::start(&Spec::of(kind, 3))) else {
+            return report_skipped_test("scheduled backups", "etcd is missing; run `make tools`");
+        };
+        // The later keys leave the record in a page that is not written again.
+        cluster.etcdctl().ok(&["put", "account", "balance=100"]);
+        for _ in 0..10 {
+            cluster.etcdctl().ok(&["put", "filler", &"f".repeat(1500)]);
+        }
+        cluster.etcdctl().ok(&["put", "last", "is-committed"]);
+        let database = cluster.members[0].database();
+        let positions = |text: &[u8]| -> Vec<usize> {
+            let bytes = fs::read(&database).expect("a database");
+            (0..bytes.len()).filter(|at| bytes[*at..].starts_with(text)).collect()
+        };
+        eventually("the commit", DEADLINE, || {
+            positions(b"is-committed").pop().ok_or("the last key is not in the file".to_owned())
+        });
+        let file = fs::File::options().write(true).open(&database).expect("a database");
+        for at in positions(b"balance=100") {
+            file.write_all_at(b"balance=900", at as u64).expect("the file is writable");
+        }
+
+        let urls: Vec<&str> = cluster.members.iter().map(|member| &*member.client_url).collect();
+        let site = Site::at(cluster.dir(), &urls.join(","));
+        site.ok(&["schedule", "--now"]);
+        let stored = files(&site.cluster_dir().join("snapshots"));
+        assert_eq!(stored.len(), 2, "only one snapshot and its manifest: {stored:?}");
+        let manifest = stored.iter().find(|file| file.extension() == Some("json".as_ref()));
+        let manifest = fs::read(manifest.expect("a manifest")).expect("the store is readable");
+        let manifest: Value = serde_json::from_slice(&manifest).expect("a manifest");
+        assert_eq!(manifest["verification"], verification);
+
+        let mut member = Member::local(kind, "new", "http", cluster.dir());
+        let [name, data_dir, peer_urls, _token] = member.restore_flags("");
+        site.ok(&["restore", &name, &data_dir, &peer_urls]);
+        member.configure([initial_cluster([&member])]);
+        member.start();
+        assert_eq!(member.etcdctl().ok(&["get", "account"]), "account\nbalance=100\n");
+    }
 }
 
 #[test]

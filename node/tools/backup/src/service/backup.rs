@@ -11,7 +11,7 @@ use crate::catalog::{self, Catalog};
 use crate::delete::delete;
 use crate::history::History;
 use crate::inventory::UNVERIFIED_AGE_MAX;
-use crate::layout::{Directory, backup_of};
+use crate::layout::{Directory, Verification, backup_of};
 use crate::progress::Progress;
 use crate::store::Store;
 use crate::{one_line, save};
@@ -42,7 +42,9 @@ pub(super) fn run(
     let saved = catalog.good().find(|backup| backup.name == *name).with_context(|| {
         format!("the store does not list the new backup {name}; check what deletes its objects")
     })?;
-    let result = format!("saved and verified revision {}: {name}", saved.manifest.revision);
+    let is_disputed = saved.manifest.verification == Verification::Disputed;
+    let done = if is_disputed { "saved the disputed" } else { "saved and verified" };
+    let result = format!("{done} revision {}: {name}", saved.manifest.revision);
     apply_retention(&store, &save, rules, &catalog, progress)
         .with_context(|| format!("{result}; but old backups cannot be deleted"))?;
     Ok(result)

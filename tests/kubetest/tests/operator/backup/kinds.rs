@@ -170,7 +170,7 @@ fn a_cluster_with_tls_and_auth_is_restored_with_three_members() {
         scene.s3.file(text(&snapshot["key"])).metadata().unwrap().len()
     );
     assert_eq!(status["source"]["clusterID"], old_id);
-    assert_eq!(snapshot["verification"], "HashKV");
+    assert_eq!(snapshot["verification"], "PageChecksums");
     scene.until_gone("pods", "one-save");
 
     scene.apply(CLUSTER, "open", restore_from(json!({"backupName": "one"})));

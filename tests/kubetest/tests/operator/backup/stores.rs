@@ -134,6 +134,7 @@ fn a_compaction_during_the_snapshot_does_not_discard_it() {
             let manifest: Value = serde_json::from_str(&manifest).unwrap();
             assert_eq!(manifest["revision"], revision, "{kind:?} {offset}");
             // At the same revision, it depends on whether the member has finished the compaction.
+            let expected = if kind == Kind::Etcd { expected } else { "PageChecksums" };
             assert_contains(text(&manifest["verification"]), expected);
         }
     }
