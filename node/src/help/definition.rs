@@ -20,6 +20,7 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ("migrate mirror", "Copy a running cluster that Quorate cannot join"),
     ("migrate verify", "Compare the data of all members by their hashes"),
     ("repair", "Replace a member whose log is damaged or lost"),
+    ("util check", "Verify the checksums of a data directory or a snapshot"),
     ("util recover", "Recover a survivor's data after a permanent loss of quorum"),
     ("util set-owner", "Set the owner of a data directory"),
     ("bench", "Measure throughput and latency"),

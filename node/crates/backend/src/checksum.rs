@@ -55,12 +55,12 @@ pub(crate) fn write_trailer(
     let (body, trailer) = bytes.split_at_mut(bytes.len() - trailer_bytes(count));
     let page = Page::parse((&*body).into(), id).expect(VALID);
     let (slots, end) = trailer.split_at_mut(count * SUM_BYTES);
-    for (index, slot) in slots.chunks_exact_mut(SUM_BYTES).enumerate() {
+    for (index, slot) in slots.as_chunks_mut::<SUM_BYTES>().0.iter_mut().enumerate() {
         let sum = match page.record(index).expect(VALID) {
             Some(record) => crc32fast::hash(record),
             None => child_sum(index).map_or(0, PageSum::get),
         };
-        slot.copy_from_slice(&sum.to_le_bytes());
+        *slot = sum.to_le_bytes();
     }
     let sum = page_sum(&page, slots).expect(VALID);
     end[..SUM_BYTES].copy_from_slice(&sum.get().to_le_bytes());
