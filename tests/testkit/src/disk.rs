@@ -1,4 +1,5 @@
-//! Disks that are slow or hang, by a library that the member's process loads (sync.c).
+//! Disks that are slow or hang, by a library that the member's process loads (sync.c), and files whose
+//! damage a member cannot notice.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -7,6 +8,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::member::Member;
+
+/// Lets etcd rewrite the database of a stopped member, which leaves its pages without checksums.
+pub fn remove_checksums(data_dir: &Path) {
+    let etcdutl = crate::tool("etcdutl").expect("etcdutl comes with etcdctl");
+    let output = Command::new(etcdutl).arg("defrag").arg("--data-dir").arg(data_dir).output();
+    let output = output.expect("etcdutl starts");
+    assert!(output.status.success(), "{output:?}");
+}
 
 /// Delays the fsyncs of one member.
 #[derive(Debug)]

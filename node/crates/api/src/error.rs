@@ -212,6 +212,9 @@ errors! {
     /// with it is executed by the other members.
     Damaged, Unavailable,
         "quorate: the database of this member is damaged; use another endpoint, and see the member's log";
+    /// Only Quorate. With `Unavailable`, `etcdctl snapshot save` would repeat the call forever.
+    DamagedSnapshot, DataLoss,
+        "quorate: the database of this member is damaged; save the snapshot from another member";
     NotSupportedForLearner, FailedPrecondition, "etcdserver: rpc not supported for learner";
     BadLeaderTransferee, FailedPrecondition, "etcdserver: bad leader transferee";
     /// The client canceled a proposal.

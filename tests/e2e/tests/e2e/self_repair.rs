@@ -1,6 +1,9 @@
-//! A member repairs its database from a peer, and only if a healthy majority vouches for that one.
+//! A member serves no damaged data, and repairs its database from a peer whose checksums hold.
 
+mod diverged;
 mod long;
+mod several;
+mod turns;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,7 +20,7 @@ use crate::load::{Load, assert_holds, read_all};
 use crate::membership::{http_get, id_of};
 
 const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
-const PATIENCE: Duration = Duration::from_secs(90);
+const PATIENCE: Duration = Duration::from_secs(15);
 const REPAIRED: &str = "repaired the database";
 const PAGE_BYTES: usize = 4096;
 
@@ -68,9 +71,16 @@ fn damage_page(member: &Member) {
     overwrite(member, |offset| offset / PAGE_BYTES * PAGE_BYTES, &[0xee; 16]);
 }
 
-/// Changes the first letter of the value, which no check of the file can notice.
-fn alter_value(member: &Member, letter: u8) {
-    overwrite(member, |offset| offset, &[letter]);
+/// Changes the first letter of the value, which only a checksum can notice.
+fn damage_value(member: &Member) {
+    overwrite(member, |offset| offset, b"X");
+}
+
+/// The member must reject the read. etcdctl repeats it, and may get the value after a repair.
+fn assert_refuses_value(member: &Member) {
+    let read = member.etcdctl().run(&["get", "marked", "--consistency=s", "--print-value-only"]);
+    assert!(String::from_utf8_lossy(&read.stderr).contains("is damaged"), "{read:?}");
+    assert!(["", WRITTEN].contains(&String::from_utf8_lossy(&read.stdout).trim()), "{read:?}");
 }
 
 fn until_logged(member: &Member, words: &str) {
@@ -85,10 +95,17 @@ fn until_repaired(member: &mut Member, etcdctl: &Etcdctl) {
     eventually("the repair", PATIENCE, || {
         member.assert_no_exit();
         let log = member.log_text();
-        let after = log.split_once(REPAIRED).map(|(_, after)| after);
-        after.is_some_and(|after| after.contains("ready to serve")).then_some(()).ok_or(log.clone())
+        log.contains(REPAIRED).then_some(()).ok_or(log)
     });
-    assert_eq!(etcdctl.ok(&["get", "marked", "--print-value-only"]).trim(), WRITTEN);
+    until_value_is_served(etcdctl);
+}
+
+fn until_value_is_served(etcdctl: &Etcdctl) {
+    let read = eventually("the value", PATIENCE, || {
+        let read = etcdctl.run(&["get", "marked", "--print-value-only"]);
+        if read.status.success() { Ok(read.stdout) } else { Err(format!("{read:?}")) }
+    });
+    assert_eq!(String::from_utf8_lossy(&read).trim(), WRITTEN);
 }
 
 fn log_of_failed_start(member: &mut Member) -> String {
@@ -108,14 +125,6 @@ fn files(member: &Member) -> BTreeMap<PathBuf, Vec<u8>> {
     paths.map(|path| (path.clone(), fs::read(path).expect("a file"))).collect()
 }
 
-fn until_alarm(member: &Member) {
-    eventually("the alarm", PATIENCE, || {
-        let alarms = member.etcdctl().run(&["alarm", "list"]);
-        let is_raised = String::from_utf8_lossy(&alarms.stdout).contains("CORRUPT");
-        is_raised.then_some(()).ok_or_else(|| format!("{alarms:?}"))
-    });
-}
-
 fn until_damage_is_reported(member: &Member) {
     until_reported(member, "Damaged");
 }
@@ -130,7 +139,7 @@ fn until_reported(member: &Member, cause: &str) {
 }
 
 #[test]
-fn a_damaged_truncated_or_missing_database_is_replaced_at_the_start_but_not_endlessly() {
+fn a_damaged_truncated_or_missing_database_is_replaced_at_the_start() {
     let Some(mut cluster) = start("repair_at_start", &[]) else { return };
     let members = cluster.etcdctl().ok(&["member", "list"]);
     let load = Load::start(&cluster.endpoints()[1..], "load", 1);
@@ -156,31 +165,91 @@ fn a_damaged_truncated_or_missing_database_is_replaced_at_the_start_but_not_endl
     assert_holds(&read_all(&[member.endpoint()], "load"), &acknowledged);
     assert_eq!(etcdctl.ok(&["member", "list"]), members);
     until_logged(member, "Repaired: a repair has replaced a damaged database");
-
-    member.kill();
-    truncate(member);
-    let log = log_of_failed_start(member);
-    assert!(log.contains("is truncated") && log.contains("repaired 3 times"), "{log}");
 }
 
 #[test]
-fn a_leader_that_reads_a_damaged_page_returns_without_a_supervisor() {
+fn a_leader_that_reads_a_changed_value_hands_over_and_is_repaired_while_it_runs() {
     let Some(mut cluster) = start("repair_while_running", &[]) else { return };
     let leader = cluster.leader();
     let member = &mut cluster.members[leader];
     let etcdctl = member.etcdctl();
-    damage_page(member);
-    assert!(!etcdctl.run(&["get", "marked"]).status.success());
+    damage_value(member);
+    assert_refuses_value(member);
     until_repaired(member, &etcdctl);
-    assert!(!member.data_dir.join("member/repair-request").exists());
+    assert_eq!(member.log_text().matches("ready to serve").count(), 1, "it has restarted");
+    eventually("the end of the finding", PATIENCE, || {
+        let is_stored = member.data_dir.join("member/repair-request").exists();
+        (!is_stored).then_some(()).ok_or_else(|| member.log_text())
+    });
+    assert_ne!(cluster.leader(), leader);
 
-    // It is a voter, and its signals work in the new program.
+    // It is a voter.
     cluster.members[(leader + 1) % 3].terminate();
+    until_put(&etcdctl, "key");
+    assert_eq!(cluster.members[leader].terminate(), Some(0));
+}
+
+fn until_put(etcdctl: &Etcdctl, key: &str) {
     eventually("a write", PATIENCE, || {
-        let put = etcdctl.run(&["put", "key", "value"]);
+        let put = etcdctl.run(&["put", key, "value"]);
         put.status.success().then_some(()).ok_or_else(|| format!("{put:?}"))
     });
-    assert_eq!(cluster.members[leader].terminate(), Some(0));
+}
+
+/// The other members have applied the entry, so this one can neither skip it nor guess its result.
+#[test]
+fn a_write_that_needs_a_damaged_value_waits_for_the_repair_and_loses_no_entry() {
+    let Some(mut cluster) = start("repair_of_applier", &[]) else { return };
+    let leader = cluster.leader();
+    let etcdctl = cluster.members[leader].etcdctl();
+    let load = Load::start(&cluster.endpoints()[leader..=leader], "load", 4);
+    let member = &mut cluster.members[(leader + 1) % 3];
+    damage_value(member);
+    etcdctl.ok(&["put", "marked", "--ignore-value"]);
+    until_logged(member, "cannot apply further entries");
+    until_repaired(member, &member.etcdctl());
+    load.writers.wait_for_more(20, PATIENCE);
+    let acknowledged = load.finish();
+    assert_holds(&read_all(&[member.endpoint()], "load"), &acknowledged);
+    assert_eq!(member.etcdctl().json(&["get", "marked"])["kvs"][0]["version"], 2);
+    assert_equal_hashes(&cluster);
+}
+
+fn assert_equal_hashes(cluster: &Cluster) {
+    let revision = cluster.etcdctl().json(&["get", "none"])["header"]["revision"].to_string();
+    let hash = |member: &Member| {
+        member.etcdctl().ok(&["get", "none"]);
+        let hashes = member.etcdctl().json(&["endpoint", "hashkv", "--rev", &revision]);
+        hashes[0]["HashKV"]["hash"].as_u64().expect("a hash")
+    };
+    let hashes: Vec<u64> = cluster.members.iter().map(hash).collect();
+    assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
+}
+
+#[test]
+fn a_single_member_serves_what_is_intact_and_names_the_damaged_key() {
+    let Some(mut cluster) = Cluster::start(&Spec::of(Kind::Quorate, 1)) else {
+        return report_skipped_test("damage_without_peers", MISSING);
+    };
+    let member = &mut cluster.members[0];
+    let etcdctl = member.etcdctl();
+    fill(&etcdctl);
+    commit(member);
+    damage_value(member);
+    assert_refuses_value(member);
+    let backup = member.data_dir.with_extension("snapshot");
+    let saved = etcdctl.run(&["snapshot", "save", backup.to_str().expect("a path")]);
+    assert!(!saved.status.success() && !backup.exists(), "{saved:?}");
+    until_damage_is_reported(member);
+    until_logged(member, r#"key \"marked\""#);
+    etcdctl.ok(&["get", "filler7"]);
+    etcdctl.ok(&["put", "key", "value"]);
+
+    member.terminate();
+    let before = fs::read(member.database()).expect("the database");
+    let log = log_of_failed_start(member);
+    assert!(log.contains("marked") && log.contains("quorate-backup restore"), "{log}");
+    assert!(fs::read(member.database()).expect("the database") == before);
 }
 
 #[test]
@@ -212,35 +281,25 @@ fn a_repair_that_is_killed_during_the_transfer_is_repeated() {
 }
 
 #[test]
-fn without_a_healthy_majority_or_the_flag_nothing_is_touched() {
-    let Some(mut cluster) = start("repair_without_majority", &[]) else { return };
-    let follower = (cluster.leader() + 1) % 3;
-    let [damaged, other] =
-        cluster.members.get_disjoint_mut([follower, (follower + 1) % 3]).unwrap();
-    other.terminate();
-
-    // The cluster needs its vote, so it stays.
+fn without_a_peer_or_the_flag_nothing_is_touched() {
+    let Some(mut cluster) = start("repair_without_peer", &[]) else { return };
+    cluster.members.iter_mut().for_each(Member::kill);
+    let [damaged, other, _] = &mut cluster.members[..] else { unreachable!() };
     damage_page(damaged);
-    assert!(!damaged.etcdctl().run(&["get", "marked"]).status.success());
-    until_damage_is_reported(damaged);
-    damaged.etcdctl().ok(&["put", "key", "value"]);
-    assert_eq!(damaged.terminate(), Some(0));
-
     let before = files(damaged);
     let log = log_of_failed_start(damaged);
-    assert!(log.contains("is damaged: page") && log.contains("no healthy majority"), "{log}");
-    other.start();
+    assert!(log.contains("is damaged: page") && log.contains("no peer answers"), "{log}");
+
+    other.spawn();
     damaged.set_flag("auto-repair", "false");
     let log = log_of_failed_start(damaged);
-    assert!(log.contains("is damaged: page") && !log.contains("automatic repair"), "{log}");
-
-    // Each of the two databases could be the wrong one.
-    commit(other);
-    alter_value(other, b'X');
-    damaged.set_flag("auto-repair", "true");
-    let log = log_of_failed_start(damaged);
-    assert!(log.contains("no majority has the same data"), "{log}");
+    assert!(log.contains("is damaged: page") && log.contains("--auto-repair is false"), "{log}");
     assert!(files(damaged) == before);
+
+    // One peer is enough, although it has no quorum.
+    damaged.set_flag("auto-repair", "true");
+    damaged.spawn();
+    until_repaired(damaged, &damaged.etcdctl());
 }
 
 #[test]
@@ -297,21 +356,25 @@ fn start_with_tls(spec: &Spec) -> Option<(Cluster, Etcdctl)> {
 
 /// For that revision the peers have a stored hash, which is older than the damage.
 #[test]
-fn silent_damage_after_a_compaction_at_the_current_revision_is_not_copied() {
-    let Some(mut cluster) = start("repair_after_compaction", &[]) else { return };
+fn a_database_without_checksums_is_not_copied_unless_another_hash_confirms_it() {
+    let spec = Spec { kinds: vec![Kind::Quorate, Kind::Etcd, Kind::Etcd], flags: Vec::new() };
+    let Some(mut cluster) = Cluster::start(&spec.flag("--snapshot-count=5")) else {
+        return report_skipped_test("repair_without_checksums", MISSING);
+    };
     let etcdctl = cluster.members[1].etcdctl();
+    fill(&etcdctl);
     let revision = etcdctl.json(&["get", "marked"])["header"]["revision"].to_string();
     etcdctl.ok(&["compact", "--physical", &revision]);
     for member in &cluster.members {
         until_logged(member, "finished scheduled compaction");
         commit(member);
     }
-    alter_value(&cluster.members[2], b'X');
+    damage_value(&cluster.members[2]);
     let member = &mut cluster.members[0];
     member.kill();
     damage_page(member);
     let log = log_of_failed_start(member);
-    assert!(log.contains("no majority has the same data"), "{log}");
+    assert!(log.contains("its database lacks checksums"), "{log}");
 }
 
 #[test]
@@ -330,9 +393,9 @@ fn a_member_keeps_its_vote_if_its_peers_would_refuse_their_databases() {
     damage_page(member);
     assert!(!etcdctl.run(&["get", "marked"]).status.success());
     until_damage_is_reported(member);
-    assert_eq!(member.exit_within(Duration::from_secs(3)), None, "{}", member.log_text());
-    assert!(!member.log_text().contains("trying to repair"), "{}", member.log_text());
-    etcdctl.ok(&["put", "still", "serving"]);
+    until_logged(member, "with auth only to root");
+    cluster.members[1].kill();
+    until_put(&etcdctl, "still");
 }
 
 #[test]
@@ -349,63 +412,28 @@ fn a_forced_cluster_is_not_repaired_from_the_members_that_it_has_removed() {
     former.iter_mut().for_each(Member::spawn);
     former.iter_mut().for_each(Member::wait_ready);
     let log = log_of_failed_start(forced);
-    assert!(log.contains("they continue another history"), "{log}");
-}
-
-/// Two members with the same changed value are what a snapshot of a damaged leader leaves behind.
-#[test]
-fn a_majority_of_hashes_does_not_replace_the_only_right_database() {
-    let gates = "--feature-gates=CompactHashCheck=true,InitialCorruptCheck=true";
-    let flags = ["--repair-diverged", gates, "--compact-hash-check-time=200ms"];
-    let Some(mut cluster) = start("outvoted", &flags) else { return };
-    let leader = cluster.leader();
-    alter_value(&cluster.members[leader], b'X');
-    alter_value(&cluster.members[(leader + 1) % 3], b'X');
-    cluster.etcdctl().ok(&["compact", "5"]);
-    let right = &mut cluster.members[(leader + 2) % 3];
-    until_alarm(right);
-    assert_eq!(right.etcdctl().ok(&["get", "marked", "--print-value-only"]).trim(), WRITTEN);
-
-    // Nor at its start, even if an earlier version has requested that.
-    right.terminate();
-    fs::write(right.data_dir.join("member/repair-request"), "diverged\nit differs\n")
-        .expect("the test's own directory");
-    let log = log_of_failed_start(right);
-    assert!(log.contains("Find out which data is right"), "{log}");
-    assert!(!log.contains("trying to repair") && !kept(right).exists(), "{log}");
+    assert!(log.contains("continue another history"), "{log}");
 }
 
 #[test]
-fn the_scrub_finds_a_damaged_page_and_a_changed_value_that_nobody_reads() {
-    let Some(mut cluster) = start("scrub", &["--scrub-interval=300ms", "--repair-diverged"]) else {
-        return;
-    };
-    let leader = cluster.leader();
-    let member = &mut cluster.members[(leader + 1) % 3];
-    damage_page(member);
+fn the_scrub_of_a_member_that_restarts_often_finds_a_changed_value_that_nobody_reads() {
+    // With a cache of the index, the start does not read the value.
+    let flags = ["--scrub-interval=1h", "--index-cache-min-bytes=0"];
+    let Some(mut cluster) = start("scrub", &flags) else { return };
+    let member = &mut cluster.members[0];
+    member.terminate();
+    member.start();
+    let place = member.data_dir.join("member/scrub");
+    let first_start = fs::read_to_string(&place).expect("the place of the scrub");
+    member.terminate();
+    assert_eq!(fs::read_to_string(&place).expect("the place of the scrub"), first_start);
+
+    let an_hour_earlier = first_start.trim().parse::<u64>().expect("a time") - 3_600_000;
+    fs::write(&place, an_hour_earlier.to_string()).expect("the test's own directory");
+    damage_value(member);
+    member.spawn();
+    until_logged(member, "the scrub cannot read the database");
     until_repaired(member, &member.etcdctl());
-
-    // Nobody has asked for a check that stops the writes.
-    let member = &cluster.members[(leader + 2) % 3];
-    alter_value(member, b'X');
-    until_reported(member, "Diverged");
-    until_logged(member, "hashes do not show which member has the right data");
-    member.etcdctl().ok(&["put", "key", "value"]);
-    assert!(!member.log_text().contains("trying to repair"));
-}
-
-#[test]
-fn without_a_majority_of_equal_hashes_the_alarm_is_raised() {
-    let flags = ["--feature-gates=CompactHashCheck=true", "--scrub-interval=300ms"];
-    let Some(cluster) = start("diverged_without_majority", &flags) else { return };
-    let leader = cluster.leader();
-    // No pass may see only one of the changes.
-    cluster.members.iter().for_each(Member::pause);
-    alter_value(&cluster.members[(leader + 1) % 3], b'X');
-    alter_value(&cluster.members[(leader + 2) % 3], b'Y');
-    cluster.members.iter().for_each(Member::resume);
-    until_alarm(&cluster.members[leader]);
-    assert!(cluster.members.iter().all(|member| !kept(member).exists()));
 }
 
 #[test]
@@ -440,26 +468,21 @@ fn the_peer_port_returns_no_database_and_stops_no_member_that_agrees() {
 }
 
 #[test]
-fn a_member_that_has_started_itself_again_is_alive_but_not_ready_during_its_repair() {
+fn a_member_is_not_ready_during_the_repair_at_its_start() {
     let Some(mut cluster) = start("repair_probes", &[]) else { return };
     let metrics = format!("127.0.0.1:{}", testkit::ports::free());
-    let [member, other, _] = &mut cluster.members[..] else { unreachable!() };
+    // The repair waits for a peer.
+    cluster.members.iter_mut().for_each(Member::kill);
+    let member = &mut cluster.members[0];
     member.set_flag("listen-metrics-urls", &format!("http://{metrics}"));
-    // The repair waits for a majority.
-    member.terminate();
-    other.terminate();
     damage_page(member);
-    for (has_started_again, livez) in [(false, " 503 "), (true, " 200 ")] {
-        member
-            .env
-            .extend(has_started_again.then(|| ("QUORATE_STARTED_AGAIN".to_owned(), "1".into())));
-        member.spawn();
-        until_logged(member, "trying to repair");
+    member.spawn();
+    until_logged(member, "trying to repair");
+    eventually("the progress", PATIENCE, || {
         let ready = http_get(&metrics, "/readyz");
-        assert!(ready.contains(" 503 ") && ready.contains("repairing the database"), "{ready}");
-        assert!(http_get(&metrics, "/livez").contains(livez));
-        member.kill();
-    }
+        let is_shown = ready.contains(" 503 ") && ready.contains("repairing the database");
+        is_shown.then_some(()).ok_or(ready)
+    });
 }
 
 /// Writes keys with values of 10 kB.

@@ -131,8 +131,10 @@ fn healthy_members_start_although_a_corrupt_one_started_first() {
     cluster.etcdctl().ok(&["get", "key7"]);
 }
 
-/// Changes the value of one key in all pages of the database that contain it.
+/// Changes the value of one key in all pages of the database that contain it, so that only a hash
+/// shows it.
 fn alter(member: &Member) {
+    testkit::disk::remove_checksums(&member.data_dir);
     let path = member.database();
     let mut bytes = std::fs::read(&path).expect("the database file exists");
     // A record consists of the key, some numbers and the value.

@@ -266,6 +266,9 @@ fn read_and_hash(
         match source.read_at(offset + filled as u64, &mut piece[filled..]) {
             Ok(0) => break,
             Ok(read) => filled += read,
+            Err(error) if error.is_damage() => {
+                return Err(api::Error::DamagedSnapshot.with_reason(error).into());
+            }
             Err(error) => return Err(server::from_mvcc(&error.into()).into()),
         }
     }

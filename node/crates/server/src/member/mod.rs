@@ -267,7 +267,7 @@ impl Member {
     /// Commits the database, and returns its committed state, unless it is known to be damaged.
     pub async fn snapshot(&self) -> Result<backend::Snapshot, api::Error> {
         if let Some(damage) = self.state.get().damage() {
-            return Err(api::Error::Damaged.with_reason(damage));
+            return Err(api::Error::DamagedSnapshot.with_reason(damage));
         }
         self.commit().await?;
         Ok(self.state.get().backend.snapshot())

@@ -221,6 +221,9 @@ mod tests {
         assert!(!fits(0, 0) && !fits(10, 2) && !fits(11, 2));
         assert!(!fits(12, 4) && !fits(99, 2));
         assert!(!fits(u64::MAX, 7) && !fits(99, u64::MAX));
+        let is_continued = |index, term| position().check(Applied { index, term }, true).is_ok();
+        assert!(is_continued(10, 2) && is_continued(11, 2));
+        assert!(!is_continued(9, 2) && !is_continued(11, 1));
     }
 
     #[test]

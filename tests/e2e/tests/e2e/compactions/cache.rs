@@ -108,6 +108,10 @@ fn a_cache_that_an_edited_database_contradicts_is_discarded() {
     // Too large for an inline bucket, which the member would copy.
     let revisions = ["k1", "k2", "k3"].map(|key| overwrite(member, key, 600, 1));
     member.terminate();
+    // A checksum would notice the edit first.
+    testkit::disk::remove_checksums(&member.data_dir);
+    member.start();
+    member.terminate();
     displace_record(member, revisions[0]);
     member.start();
     assert_eq!(count(member, "k"), 3);
@@ -119,12 +123,12 @@ fn a_cache_that_an_edited_database_contradicts_is_discarded() {
     assert!(member.log_text().contains(LOADED));
     displace_record(member, revisions[1]);
     let failed = member.etcdctl().run(&["get", "k2"]);
-    let error = String::from_utf8_lossy(&failed.stderr);
-    assert!(error.contains("the database was edited"), "{error}");
+    assert!(!failed.status.success(), "{failed:?}");
     let status = eventually("the stop of the member", PATIENCE, || {
         member.exited().ok_or_else(|| "it runs".to_owned())
     });
     assert!(!status.success() && !index(member).exists());
+    assert!(member.log_text().contains("the database was edited"));
     member.start();
     assert_eq!(count(member, "k"), 3);
 }

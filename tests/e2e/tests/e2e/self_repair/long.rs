@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use testkit::{Cluster, Kind, Spec, eventually, metric, report_skipped_test};
 
-use super::{MISSING, commit, damage_page, fill, put_megabytes, until_repaired};
+use super::{
+    MISSING, assert_refuses_value, commit, damage_page, fill, put_megabytes, until_repaired,
+};
 use crate::load::{Load, assert_holds, read_all};
 use crate::membership::http_get;
 use crate::migration::scenario::figure;
@@ -35,7 +37,7 @@ fn a_large_database_is_repaired_within_a_minute_per_gigabyte() {
     let member = &mut cluster.members[damaged];
     let began = Instant::now();
     damage_page(member);
-    assert!(!member.etcdctl().run(&["get", "marked"]).status.success());
+    assert_refuses_value(member);
     until_repaired(member, &member.etcdctl());
     for member in &cluster.members {
         eventually("a healthy voter", GOAL_PER_GIGABYTE, || {

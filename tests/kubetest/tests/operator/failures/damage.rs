@@ -179,9 +179,10 @@ fn put_and_commit(cluster: &Cluster, member: &str, value: &str) {
     }
 }
 
-/// Overwrites a value in every page with another one of the same length. Pages have no checksum.
+/// Overwrites a value in every page with another one of the same length, so that only a hash shows it.
 fn alter(cluster: &Cluster, member: &str, value: &str) {
     let database = database_of(cluster, member);
+    testkit::disk::remove_checksums(database.ancestors().nth(3).expect("the data directory"));
     let file = fs::File::options().write(true).open(&database);
     let file = file.expect("the file is accessible");
     let wrong = "?".repeat(value.len());
