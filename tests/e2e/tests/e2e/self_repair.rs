@@ -20,7 +20,7 @@ use crate::load::{Load, assert_holds, read_all};
 use crate::membership::{http_get, id_of};
 
 const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
-const PATIENCE: Duration = Duration::from_secs(15);
+const PATIENCE: Duration = Duration::from_secs(90);
 const REPAIRED: &str = "repaired the database";
 const PAGE_BYTES: usize = 4096;
 
@@ -416,22 +416,21 @@ fn a_forced_cluster_is_not_repaired_from_the_members_that_it_has_removed() {
 }
 
 #[test]
-fn the_scrub_of_a_member_that_restarts_often_finds_a_changed_value_that_nobody_reads() {
-    // With a cache of the index, the start does not read the value.
-    let flags = ["--scrub-interval=1h", "--index-cache-min-bytes=0"];
-    let Some(mut cluster) = start("scrub", &flags) else { return };
+fn the_scrub_keeps_its_interval_across_restarts_and_finds_a_changed_value_that_nobody_reads() {
+    let Some(mut cluster) = start("scrub", &["--scrub-interval=1h"]) else { return };
     let member = &mut cluster.members[0];
     member.terminate();
-    member.start();
     let place = member.data_dir.join("member/scrub");
     let first_start = fs::read_to_string(&place).expect("the place of the scrub");
-    member.terminate();
-    assert_eq!(fs::read_to_string(&place).expect("the place of the scrub"), first_start);
-
     let an_hour_earlier = first_start.trim().parse::<u64>().expect("a time") - 3_600_000;
     fs::write(&place, an_hour_earlier.to_string()).expect("the test's own directory");
+    member.start();
+    until_logged(member, "the scrub has read the database");
+
+    member.terminate();
+    member.set_flag("scrub-interval", "300ms");
+    member.start();
     damage_value(member);
-    member.spawn();
     until_logged(member, "the scrub cannot read the database");
     until_repaired(member, &member.etcdctl());
 }

@@ -51,12 +51,14 @@ fn a_majority_of_hashes_does_not_replace_the_only_right_database() {
     cluster.etcdctl().ok(&["compact", "5"]);
     let right = &mut cluster.members[2];
     until_alarm(right);
-    until_reported(right, "Diverged");
 
-    // The next start has the finding, and leaves the database alone too.
+    // Nor at its start, even if an earlier version has requested that.
     right.terminate();
+    std::fs::write(right.data_dir.join("member/repair-request"), "diverged\nit differs\n")
+        .expect("the test's own directory");
     right.spawn();
-    until_logged(right, "found data inconsistency with peers");
+    until_logged(right, "ready to serve");
+    until_reported(right, "Diverged");
     assert_eq!(right.etcdctl().ok(&["get", "marked", "--print-value-only"]).trim(), WRITTEN);
     assert!(!right.log_text().contains("trying to repair") && !kept(right).exists());
 }

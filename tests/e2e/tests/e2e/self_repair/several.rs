@@ -1,8 +1,10 @@
 //! Damage that meets another fault. One intact copy is enough.
 
+use std::fs;
+
 use super::{
-    assert_equal_hashes, assert_refuses_value, damage_value, kept, start, until_damage_is_reported,
-    until_logged, until_put, until_repaired, until_value_is_served,
+    WRITTEN, assert_equal_hashes, assert_refuses_value, damage_value, kept, start, until_logged,
+    until_repaired, until_value_is_served,
 };
 
 #[test]
@@ -37,23 +39,24 @@ fn a_damaged_member_is_repaired_although_another_one_is_lost() {
     assert_eq!(damaged.etcdctl().ok(&["get", "meanwhile", "--print-value-only"]), "value\n");
 }
 
+/// A start may not read the damaged page, so only a check of the whole file ends the finding.
 #[test]
-fn a_restart_does_not_end_the_finding() {
-    // With a cache of the index, the start does not read the value.
-    let flags = ["--auto-repair=false", "--index-cache-min-bytes=0"];
-    let Some(mut cluster) = start("restart_of_damaged", &flags) else { return };
+fn the_finding_outlasts_a_restart_and_ends_with_the_damage() {
+    let Some(mut cluster) = start("restart_of_damaged", &["--auto-repair=false"]) else { return };
     let member = &mut cluster.members[0];
     damage_value(member);
     assert_refuses_value(member);
     until_logged(member, "cannot repair its damaged database now");
     member.terminate();
-    member.spawn();
-    until_logged(member, "ready to serve");
-    until_damage_is_reported(member);
 
-    member.terminate();
-    member.set_flag("auto-repair", "true");
+    let mut bytes = fs::read(member.database()).expect("the database");
+    while let Some(at) = bytes.windows(WRITTEN.len()).position(|text| text == b"Xs it was written")
+    {
+        bytes[at] = b'a';
+    }
+    fs::write(member.database(), bytes).expect("the database");
     member.spawn();
-    until_repaired(member, &member.etcdctl());
-    until_put(&member.etcdctl(), "key");
+    until_logged(member, "all checksums of the database hold again");
+    until_value_is_served(&member.etcdctl());
+    assert!(!kept(member).exists());
 }
