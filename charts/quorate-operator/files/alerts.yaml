@@ -176,7 +176,7 @@ groups:
             {{- if eq $labels.cause "DiskHangs" }} repair or replace the disk, and restart or remove no other member meanwhile.
             {{- else if eq $labels.cause "DiskFails" }} free space on the disk, or repair it.
             {{- else if eq $labels.cause "DiskSlow" }} find out what else uses the disk, or move the member to a faster one.
-            {{- else if eq $labels.cause "Damaged" }} make the other members healthy; unless it then repairs itself, replace this member.
+            {{- else if eq $labels.cause "Damaged" }} it repairs itself from any intact member; if this lasts, its log has the reason and the damaged keys.
             {{- else if eq $labels.cause "Diverged" }} compare the keys of the members before you replace one, because the majority can be wrong.
             {{- else if eq $labels.cause "CutOff" }} check the network and the firewall between this member and the others.
             {{- else if eq $labels.cause "FallsBehind" }} check the disk and the CPU of this member, and whether large packets from the leader reach it.

@@ -275,9 +275,9 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
     LongSuite {
         name: "self-repair",
         about: "the time from a damaged page in a database of 1 GB until three voters are \
-                healthy, and alarms that wait for a repair",
+                healthy, and the answers after 10,000 flipped bits",
         tests: Tests::Named(&["e2e"], &["self_repair::long::"]),
-        environment: &[("QUORATE_REPAIR_MB", "1000")],
+        environment: &[("QUORATE_REPAIR_MB", "1000"), ("QUORATE_FLIPS", "10000")],
         only_without_budget: true,
         member: Member::Release,
         ..USUAL
