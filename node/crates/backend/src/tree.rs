@@ -175,33 +175,37 @@ impl Tree {
         let Some(root) = self.root(bucket) else {
             return Ok(None);
         };
-        if bucket == Bucket::Key
-            && let Some(value) = self.get_revision(root, key)
-        {
-            return Ok(Some(value));
+        if bucket == Bucket::Key {
+            match self.get_revision(root, key) {
+                Ok(Some(value)) => return Ok(Some(value)),
+                // `platform::without_disk` discards the result after a rejected read, so a second
+                // attempt must not succeed: its caller may already have sent it.
+                Err(error @ Damage::Io(_)) => return Err(self.pages.explain(error)),
+                Ok(None) | Err(Damage::Page { .. }) => {}
+            }
         }
         self.get_below(root, key).map_err(|damage| self.pages.explain(damage))
     }
 
     /// The fast way to a record of the bucket `key`, which verifies only that record. A revision is
     /// written once, so an intact record with this key is the right one, however it was reached.
-    /// `None` proves nothing.
-    fn get_revision(&self, root: &Root, key: &[u8]) -> Option<Bytes> {
+    /// `None` and a damaged page prove nothing.
+    fn get_revision(&self, root: &Root, key: &[u8]) -> Result<Option<Bytes>, Damage> {
         let Root::Page(link) = root else {
-            return None;
+            return Ok(None);
         };
-        let mut page = self.pages.unchecked(link.id).ok()?;
+        let mut page = self.pages.unchecked(link.id)?;
         for _ in 0..DEPTH_MAX {
             if page.is_leaf() {
-                let index = page.search(key).ok()?.ok()?;
-                let value = page.leaf_element(index).ok()?.value;
+                let Ok(index) = page.search(key)? else { break };
+                let value = page.leaf_element(index)?.value;
                 let is_intact = checksum::is_intact_record(&page, index);
-                return is_intact.then(|| Bytes::copy_from_slice(value));
+                return Ok(is_intact.then(|| Bytes::copy_from_slice(value)));
             }
-            let (_, child) = page.branch_element(page.child_for(key).ok()?).ok()?;
-            page = self.pages.unchecked(child).ok()?;
+            let (_, child) = page.branch_element(page.child_for(key)?)?;
+            page = self.pages.unchecked(child)?;
         }
-        None
+        Ok(None)
     }
 
     fn get_below(&self, root: &Root, key: &[u8]) -> Result<Option<Bytes>, Damage> {
