@@ -94,6 +94,7 @@ pub use lineage::{Lineage, RecordedLineage};
 pub use replaced::ReplacedFile;
 pub use shared::Backend;
 pub use snapshot::Snapshot;
+pub use tree::Near;
 pub use view::{View, Visit};
 pub use walk::{FreePages, PageCheck};
 pub use writer::Writer;

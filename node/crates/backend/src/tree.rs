@@ -30,6 +30,10 @@ pub(crate) struct Tree {
     pub(crate) applied: Applied,
 }
 
+/// The leaf in which a read has found its record, or 0.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Near(u32);
+
 /// Pages that a commit takes out of the tree.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Replaced {
@@ -171,36 +175,43 @@ impl Tree {
     }
 
     /// Returns a copy of the value of a key.
-    pub(crate) fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
+    pub(crate) fn get(
+        &self,
+        bucket: Bucket,
+        key: &[u8],
+        near: &mut Near,
+    ) -> Result<Option<Bytes>, Error> {
         let Some(root) = self.root(bucket) else {
             return Ok(None);
         };
-        if bucket == Bucket::Key {
-            match self.get_revision(root, key) {
-                Ok(Some(value)) => return Ok(Some(value)),
-                // `platform::without_disk` discards the result after a rejected read, so a second
-                // attempt must not succeed: its caller may already have sent it.
-                Err(error @ Damage::Io(_)) => return Err(self.pages.explain(error)),
-                Ok(None) | Err(Damage::Page { .. }) => {}
+        if let (Bucket::Key, Root::Page(link)) = (bucket, root) {
+            for first in [u64::from(near.0), link.id].into_iter().filter(|id| *id != 0) {
+                match self.get_revision(first, key) {
+                    Ok(Some((value, leaf))) => {
+                        *near = Near(u32::try_from(leaf).unwrap_or(0));
+                        return Ok(Some(value));
+                    }
+                    // `platform::without_disk` discards the result after a rejected read, so a
+                    // second attempt must not succeed: its caller may already have sent it.
+                    Err(error @ Damage::Io(_)) => return Err(self.pages.explain(error)),
+                    Ok(None) | Err(Damage::Page { .. }) => {}
+                }
             }
         }
         self.get_below(root, key).map_err(|damage| self.pages.explain(damage))
     }
 
-    /// The fast way to a record of the bucket `key`, which verifies only that record. A revision is
-    /// written once, so an intact record with this key is the right one, however it was reached.
-    /// `None` and a damaged page prove nothing.
-    fn get_revision(&self, root: &Root, key: &[u8]) -> Result<Option<Bytes>, Damage> {
-        let Root::Page(link) = root else {
-            return Ok(None);
-        };
-        let mut page = self.pages.unchecked(link.id)?;
+    /// The fast way to a record of the bucket `key` and its leaf, which verifies only that record. A
+    /// revision is written once, so an intact record with this key is the right one, however it was
+    /// reached. `None` and a damaged page prove nothing.
+    fn get_revision(&self, first: u64, key: &[u8]) -> Result<Option<(Bytes, u64)>, Damage> {
+        let mut page = self.pages.unchecked(first)?;
         for _ in 0..DEPTH_MAX {
             if page.is_leaf() {
                 let Ok(index) = page.search(key)? else { break };
                 let value = page.leaf_element(index)?.value;
                 let is_intact = checksum::is_intact_record(&page, index);
-                return Ok(is_intact.then(|| Bytes::copy_from_slice(value)));
+                return Ok(is_intact.then(|| (Bytes::copy_from_slice(value), page.id())));
             }
             let (_, child) = page.branch_element(page.child_for(key)?)?;
             page = self.pages.unchecked(child)?;
@@ -293,7 +304,7 @@ impl Tree {
     fn read_applied(&self) -> Result<Applied, Error> {
         let number = |key: &[u8]| -> Result<u64, Error> {
             // As in etcd, a missing key means 0.
-            let Some(value) = self.get(Bucket::Meta, key)? else {
+            let Some(value) = self.get(Bucket::Meta, key, &mut Near::default())? else {
                 return Ok(0);
             };
             match value.first_chunk() {

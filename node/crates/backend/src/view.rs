@@ -12,7 +12,7 @@ use crate::cursor::Cursor;
 use crate::error::Error;
 use crate::layer::{Change, Layer, LayerWalk};
 use crate::page::LeafElement;
-use crate::tree::Tree;
+use crate::tree::{Near, Tree};
 
 /// Subtrees differ in size, which evens out among this many.
 const SUBTREES_PER_PART: usize = 32;
@@ -62,6 +62,16 @@ impl View {
 
     /// Returns a copy of the value of a key.
     pub fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        self.get_near(bucket, key, &mut Near::default())
+    }
+
+    /// Like [`View::get`], but it begins its search where an earlier call on this view has ended.
+    pub fn get_near(
+        &self,
+        bucket: Bucket,
+        key: &[u8],
+        near: &mut Near,
+    ) -> Result<Option<Bytes>, Error> {
         let layers = &*self.layers;
         if let Some(change) = layers.pending.get(bucket, key) {
             return Ok(change);
@@ -69,7 +79,7 @@ impl View {
         if let Some(change) = layers.frozen.as_ref().and_then(|frozen| frozen.get(bucket, key)) {
             return Ok(change);
         }
-        layers.tree.get(bucket, key)
+        layers.tree.get(bucket, key, near)
     }
 
     /// Calls `f` with each key and value from `from` to `to` (exclusive; `None` for the end of the

@@ -3,7 +3,7 @@
 //! A record is an encoded `KeyValue`. Decoded, a million small pairs would take twice the memory of
 //! the response, in addition to it.
 
-use backend::{Bucket, View};
+use backend::{Bucket, Near, View};
 use bytes::{BufMut, Bytes};
 use prost::encoding::bytes as field;
 
@@ -17,6 +17,8 @@ const KVS: u32 = 2;
 pub struct Listing {
     settled: Option<View>,
     records: Vec<Revision>,
+    /// For each record, so that [`Listing::encode`] need not search the tree again.
+    places: Vec<Near>,
     /// The records of the pending batch, from which a compaction may remove them, in their order.
     pending: Vec<Bytes>,
     encoded_len: usize,
@@ -27,13 +29,15 @@ impl Listing {
     pub(crate) fn add(&mut self, view: &View, at: Revision) -> Result<Option<Bytes>, Error> {
         let settled = self.settled.get_or_insert_with(|| view.settled());
         let key = at.to_bytes();
-        let mut record = settled.get(Bucket::Key, &key)?;
+        let mut near = self.places.last().copied().unwrap_or_default();
+        let mut record = settled.get_near(Bucket::Key, &key, &mut near)?;
         if record.is_none() {
             record = view.get(Bucket::Key, &key)?;
             self.pending.extend(record.clone());
         }
         if let Some(record) = &record {
             self.records.push(at);
+            self.places.push(near);
             self.encoded_len += field::encoded_len(KVS, record);
         }
         Ok(record)
@@ -55,8 +59,8 @@ impl Listing {
         };
         let mut left = self.encoded_len;
         let mut pending = self.pending.iter().cloned();
-        for revision in &self.records {
-            let record = settled.get(Bucket::Key, &revision.to_bytes()).ok();
+        for (revision, mut near) in self.records.iter().zip(self.places.iter().copied()) {
+            let record = settled.get_near(Bucket::Key, &revision.to_bytes(), &mut near).ok();
             let record = record.and_then(|record| record.or_else(|| pending.next()));
             let Some(record) = record.filter(|record| field::encoded_len(KVS, record) <= left)
             else {

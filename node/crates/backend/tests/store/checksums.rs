@@ -159,7 +159,9 @@ fn the_check_lists_only_the_damaged_records_and_continues_after_them() {
 fn a_value_in_a_page_of_bbolt_cannot_imitate_a_trailer() {
     let mut bytes = OF_ETCD.to_vec();
     let mut changed = 0;
-    for page in bytes.chunks_exact_mut(PAGE).filter(|page| page[8] == 2 && page[12] == 0) {
+    for page in
+        bytes.as_chunks_mut::<PAGE>().0.iter_mut().filter(|page| page[8] == 2 && page[12] == 0)
+    {
         let word = |page: &[u8], at: usize| u32::from_le_bytes(*page[at..].first_chunk().unwrap());
         let last = 16 * usize::from(page[10]);
         if last == 0 || word(page, last) != 0 {
