@@ -209,12 +209,12 @@ errors! {
     /// sent; after it, etcd's Go client repeats even a write.
     NotExecuted, Unavailable, "there is no connection available";
     /// Only Quorate: the call needs bytes that do not match their checksum. A write that fails
-    /// with it is executed by the other members.
+    /// with it may be executed by the other members.
     Damaged, Unavailable,
         "quorate: the database of this member is damaged; use another endpoint, and see the member's log";
-    /// Only Quorate. With `Unavailable`, `etcdctl snapshot save` would repeat the call forever.
-    DamagedSnapshot, DataLoss,
-        "quorate: the database of this member is damaged; save the snapshot from another member";
+    /// Only Quorate: for streams, which a client would repeat forever after `Unavailable`.
+    DamagedForGood, DataLoss,
+        "quorate: this call needs damaged data of this member; use another member or a backup, and see the member's log";
     NotSupportedForLearner, FailedPrecondition, "etcdserver: rpc not supported for learner";
     BadLeaderTransferee, FailedPrecondition, "etcdserver: bad leader transferee";
     /// The client canceled a proposal.

@@ -20,6 +20,9 @@ static STEP_BYTES: Limit = Limit::new("backend::COVER_STEP_BYTES", 1 << 20);
 /// reused yet have this many times [`STEP_BYTES`], or the file would grow to twice its size.
 const HELD_STEPS_MAX: u64 = 8;
 
+/// A leaf without room for its trailer becomes two. The steps leave the rest of the limit to clients.
+const IN_USE_PERCENT_MAX: u64 = 80;
+
 /// The result of [`Committer::cover_step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CoverStep {
@@ -39,7 +42,8 @@ pub(crate) struct Position {
 
 impl Committer {
     /// Gives the next pages their checksums, unless the file could grow beyond `size_bytes_max`.
-    /// The content of the database stays the same.
+    /// The content of the database stays the same, and the caller vouches for it: only this gives
+    /// the root page of such a file a sum.
     ///
     /// # Errors
     /// As [`Committer::commit`].
@@ -52,13 +56,16 @@ impl Committer {
         };
         self.store.release();
         let margin = HELD_STEPS_MAX * STEP_BYTES.get();
+        let (size_bytes, in_use_bytes) = self.store.sizes();
         if uncovered.is_none()
             || self.copy.is_some()
             || self.store.held_bytes() > margin
-            || self.store.sizes().0.saturating_add(margin) > size_bytes_max
+            || size_bytes.saturating_add(margin) > size_bytes_max
+            || in_use_bytes > size_bytes_max / 100 * IN_USE_PERCENT_MAX
         {
             return Ok(CoverStep::Waits);
         }
+        self.store.withholds_root_sum = false;
         let found = find_uncovered(&base, &self.covered);
         let (records, next) = found.map_err(|damage| base.pages.explain(damage))?;
         if !records.is_empty() || base.meta.root_sum.is_none() {

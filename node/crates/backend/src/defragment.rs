@@ -228,8 +228,9 @@ enum Progress {
 impl Copy {
     fn begin(old: &Store, tree: &Tree) -> Result<Copy, Error> {
         let options = StoreOptions { sync: false, ..old.options };
-        let (temporary, store, copy) =
+        let (temporary, mut store, copy) =
             Store::create_temporary(Arc::clone(&old.disk), &old.path, old.page_size, options)?;
+        store.withholds_root_sum = old.withholds_root_sum;
         let progress = match tree.entries.first() {
             Some(entry) => Progress::In { bucket: entry.name.clone(), last: None },
             None => Progress::End,

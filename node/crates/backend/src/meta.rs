@@ -6,8 +6,9 @@
 //! ```
 //! The checksum is FNV-1a (64 bits) over bytes 16..72 of the page.
 //!
-//! Quorate adds the tag `qck1` at byte 80, and the checksum of the root page at byte 84. bbolt writes
-//! zeros there.
+//! Quorate adds the tag `qck1` at byte 80, the checksum of the root page at byte 84, and its
+//! complement at byte 88. bbolt writes zeros there. A sum without its complement counts as absent, so
+//! damage in these bytes does not condemn an intact root page.
 //!
 //! `root` and `seq` are those of the root bucket; `flags` and `seq` are 0. The high water mark is
 //! one above the highest page ever used. A database with a `txid` of 2^63 or more is rejected as
@@ -31,7 +32,7 @@ const CHECKSUMMED_BYTES: usize = 56;
 /// Bytes of a meta page that bbolt uses.
 const BOLT_BYTES: usize = PAGE_HEADER_BYTES + CHECKSUMMED_BYTES + 8;
 /// The same with the checksum of the root page.
-pub(crate) const META_BYTES: usize = BOLT_BYTES + 8;
+pub(crate) const META_BYTES: usize = BOLT_BYTES + 12;
 
 /// Smallest supported page size; bbolt does not search for smaller ones either.
 pub(crate) const PAGE_BYTES_MIN: usize = 1 << 10;
@@ -100,6 +101,7 @@ impl Meta {
             root: u64_at(16),
             root_sum: read_u32(page, BOLT_BYTES + TAG.len())
                 .filter(|_| page[BOLT_BYTES..].starts_with(TAG))
+                .filter(|sum| read_u32(page, META_BYTES - 4) == Some(!sum))
                 .and_then(PageSum::new),
             sequence: u64_at(24),
             freelist: u64_at(32),
@@ -163,7 +165,7 @@ impl Meta {
         let sum = fnv1a(&body[..CHECKSUMMED_BYTES]);
         body[CHECKSUMMED_BYTES..CHECKSUMMED_BYTES + 8].copy_from_slice(&sum.to_le_bytes());
         if let Some(root_sum) = self.root_sum {
-            let added = [*TAG, root_sum.get().to_le_bytes()];
+            let added = [*TAG, root_sum.get().to_le_bytes(), (!root_sum.get()).to_le_bytes()];
             page[BOLT_BYTES..META_BYTES].copy_from_slice(added.as_flattened());
         }
     }

@@ -79,6 +79,7 @@ impl Store {
         let tree = Arc::new(Tree::load(pages.clone(), meta)?);
         let mut store = Store::new(disk, &pages, options, found, freelist)?;
         store.record.announce(&tree, &tree, store.free_count());
+        store.withholds_root_sum = meta.root_sum.is_none();
         store.unchecked = is_deferred.then(|| Arc::clone(&tree));
         Ok((store, tree))
     }

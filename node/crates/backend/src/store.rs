@@ -84,6 +84,11 @@ pub(crate) struct Store {
     /// The pages without a checksum at open, and how many of them commits have replaced since.
     uncovered_at_open: u64,
     covered_since_open: u64,
+    /// The content comes from pages without checksums, and nobody has confirmed it yet. Commits and
+    /// copies then leave the root page uncovered, so that new sums do not make it look verified.
+    pub(crate) withholds_root_sum: bool,
+    /// The root pages that commits have written without a sum.
+    withheld_since_open: u64,
     pub(crate) record: Arc<CommitRecord>,
 }
 
@@ -161,6 +166,8 @@ impl Store {
             unchecked_free: 0,
             uncovered_at_open: found.uncovered,
             covered_since_open: 0,
+            withholds_root_sum: false,
+            withheld_since_open: 0,
             record: Arc::default(),
         })
     }
@@ -175,7 +182,8 @@ impl Store {
 
     /// The number of pages in the tree that no checksum covers; `None` until they are checked.
     pub(crate) fn uncovered_pages(&self) -> Option<u64> {
-        let left = self.uncovered_at_open.saturating_sub(self.covered_since_open);
+        let all = self.uncovered_at_open + self.withheld_since_open;
+        let left = all.saturating_sub(self.covered_since_open);
         self.unchecked.is_none().then_some(left)
     }
 
@@ -297,7 +305,7 @@ impl Store {
         let staged = root.and_then(|root| {
             let meta = Meta {
                 root: root.id,
-                root_sum: root.sum,
+                root_sum: root.sum.filter(|_| !self.withholds_root_sum),
                 freelist: NO_FREELIST,
                 high_water,
                 txid: base.meta.txid + 1,
@@ -335,6 +343,8 @@ impl Store {
         self.freed.extend(staged.freed);
         self.freelist = None;
         self.covered_since_open += staged.covered;
+        let withheld = staged.tree.root_pages.iter().filter(|page| !page.is_covered);
+        self.withheld_since_open += withheld.map(|page| page.run.len).sum::<u64>();
         self.high_water = staged.tree.meta.high_water;
         self.unconfirmed_high_water = 0;
         for run in std::mem::take(&mut self.unconfirmed) {

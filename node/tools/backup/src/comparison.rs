@@ -2,12 +2,13 @@
 //!
 //! The sender computes its hash from the bytes that it has sent, so that hash shows only that this
 //! program reads them as the sender does. The checksums of the pages show that they are intact. The
-//! pages of etcd have none, and then only another voter can confirm them.
+//! pages of etcd have none, and then only another voter can confirm them. The same holds for a sender
+//! that knows that its hash differs.
 
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use api::etcdserverpb::{HashKvRequest, HashKvResponse};
+use api::etcdserverpb::{HashKvRequest, HashKvResponse, StatusRequest, StatusResponse};
 use replica::database::Database;
 use replica::member::Member;
 
@@ -61,11 +62,20 @@ pub(crate) fn hash_of(
     None
 }
 
+/// Whether a member reports that its hash differs from that of its peers.
+pub(crate) fn reports_divergence(member: &Member) -> bool {
+    let call =
+        member.unary::<StatusResponse>("/etcdserverpb.Maintenance/Status", &StatusRequest {});
+    let status = member.while_alive(HASH_TIMEOUT, call);
+    status.is_ok_and(|status| status.errors.iter().any(|error| error.starts_with("Diverged")))
+}
+
 /// Fails if the snapshot differs from its sender, or from two voters that agree. It consumes the
 /// snapshot, because it follows the members' compactions in memory.
 pub(crate) fn compare(
     mut snapshot: Database,
     of_sender: Option<HashKvResponse>,
+    is_sender_in_doubt: bool,
     other_voters: impl Iterator<Item = Member>,
     progress: &Progress,
 ) -> Result<Verified> {
@@ -88,7 +98,7 @@ pub(crate) fn compare(
             expected.hash
         );
     }
-    if snapshot.is_covered {
+    if snapshot.is_covered && !is_sender_in_doubt {
         return verified(Verification::PageChecksums);
     }
     let mut differing = Vec::new();
@@ -110,7 +120,7 @@ pub(crate) fn compare(
         eprintln!("{difference}");
         differing.push(vote);
     }
-    if !differing.is_empty() {
+    if is_sender_in_doubt || !differing.is_empty() {
         return verified(Verification::Disputed);
     }
     eprintln!(

@@ -229,6 +229,7 @@ fn receive(
     let error = end.and_then(|end| end.check(codec, revision, sum_at).err());
     let diverged = error.map(anyhow::Error::downcast::<Diverged>).transpose()?;
     let voters = member.other_voters().filter(|voter| !damaged.contains(&voter.id));
-    let verified = comparison::compare(database, of_member, voters, progress)?;
+    let is_in_doubt = comparison::reports_divergence(&member);
+    let verified = comparison::compare(database, of_member, is_in_doubt, voters, progress)?;
     Ok(Received { checksum: written.checksum, member, time, revision, sum, diverged, verified })
 }

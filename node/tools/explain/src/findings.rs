@@ -147,7 +147,7 @@ fn quorum_of(cluster: &Cluster, findings: &mut Vec<ClusterFinding>) {
     let need = cluster.quorum.need();
     let mut verdicts = cluster.answers().flat_map(|(_, answer)| answer.verdict());
     let stall = verdicts.find(|found| found.cause == Cause::NothingCommits);
-    if healthy < need {
+    if healthy + cluster.damaged_voters < need {
         findings.push(no_quorum(cluster));
     } else if !cluster.has_leader {
         let is_lasting = cluster.answers().any(|(_, answer)| answer.reports(Cause::NoQuorum));

@@ -56,6 +56,8 @@ pub(crate) struct Cluster {
     pub(crate) failures_tolerated: usize,
     /// Voters that answer, but cannot store entries.
     pub(crate) faulty_voters: usize,
+    /// Those of them that only doubt their data, and so still store entries.
+    pub(crate) damaged_voters: usize,
     /// Those of them that only lack the other members.
     pub(crate) cut_off_voters: usize,
     pub(crate) alarms: BTreeSet<Alarm>,
@@ -186,7 +188,6 @@ fn cluster(id: u64, polled: &[&PolledEndpoint], failures: &[(&str, &str)]) -> Cl
     let verdicts = verdicts(&view);
     let now = verdicts.first().map_or_else(|| arithmetic(&view), |verdict| verdict.before.clone());
     let faulty_voters = view.voters().filter(|voter| voter.health.fault().is_some()).count();
-    // A damaged voter stores entries.
     let damaged_voters = view.voters().filter(|voter| voter.health.is_only_damaged()).count();
     let lost_by_faults = faulty_voters > 0 && now.healthy.len() + damaged_voters < now.need();
     let cut_off_voters = members.iter().filter(|member| member.is_cut_off_voter()).count();
@@ -198,6 +199,7 @@ fn cluster(id: u64, polled: &[&PolledEndpoint], failures: &[(&str, &str)]) -> Cl
         has_leader,
         can_commit: has_leader && !lost_by_faults && !nothing_commits,
         faulty_voters,
+        damaged_voters,
         cut_off_voters,
         leader_program: leaders_answer.map_or(Program::Unknown, |answer| answer.program),
         failures_tolerated: now.healthy.len().saturating_sub(now.need()),

@@ -300,7 +300,10 @@ fn a_damaged_voter_commits_unless_its_log_has_stalled() {
         diagnose(&mut endpoints, B, &[Cause::Damaged], Service::Isolated);
         change(&mut endpoints, B, |answer| answer.log_is_stalled = log_is_stalled);
         kill(&mut endpoints, &[C]);
-        assert_eq!(report(&observed(endpoints)).clusters[0].can_commit, !log_is_stalled);
+        let report = report(&observed(endpoints));
+        assert_eq!(report.clusters[0].can_commit, !log_is_stalled);
+        let is_lost = report.findings.iter().any(|finding| finding.code == "no_quorum");
+        assert_eq!(is_lost, log_is_stalled);
     }
 }
 

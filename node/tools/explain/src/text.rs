@@ -64,6 +64,9 @@ fn of_cluster(cluster: &Cluster, report: &Report, text: &mut String) {
 fn quorum(cluster: &Cluster) -> String {
     let now = &cluster.quorum;
     let tolerance = match (now.healthy.len() < now.need(), cluster.failures_tolerated) {
+        (true, _) if now.healthy.len() + cluster.damaged_voters >= now.need() => {
+            "the quorum depends on voters that doubt their data".to_owned()
+        }
         (true, _) => "the quorum is lost".to_owned(),
         (false, 0) => "tolerates no failure".to_owned(),
         (false, 1) => "tolerates 1 failure".to_owned(),

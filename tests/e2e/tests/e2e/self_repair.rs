@@ -243,13 +243,21 @@ fn a_single_member_serves_what_is_intact_and_names_the_damaged_key() {
     until_damage_is_reported(member);
     until_logged(member, r#"key \"marked\""#);
     etcdctl.ok(&["get", "filler7"]);
-    etcdctl.ok(&["put", "key", "value"]);
+    let revision = etcdctl.json(&["put", "marked", "new"])["header"]["revision"].to_string();
+    let watched = etcdctl.run(&["watch", "marked", "--prev-kv", "--rev", &revision]);
+    assert!(String::from_utf8_lossy(&watched.stderr).contains("needs damaged data"), "{watched:?}");
 
     member.terminate();
     let before = fs::read(member.database()).expect("the database");
     let log = log_of_failed_start(member);
     assert!(log.contains("marked") && log.contains("quorate-backup restore"), "{log}");
     assert!(fs::read(member.database()).expect("the database") == before);
+
+    // The way on without a backup.
+    testkit::disk::remove_checksums(&member.data_dir);
+    member.spawn();
+    until_logged(member, "all checksums of the database hold again");
+    assert_eq!(etcdctl.ok(&["get", "marked", "--print-value-only"]), "new\n");
 }
 
 #[test]

@@ -193,6 +193,35 @@ fn a_file_of_etcd_gets_its_checksums_unless_it_could_outgrow_its_limit() {
     assert!(content(&store.backend.view()) == before);
 }
 
+/// The new pages have the damage that the old ones may have had.
+#[test]
+fn no_commit_or_defragmentation_makes_a_file_of_etcd_look_verified() {
+    let disk = disk_with(OF_ETCD);
+    let mut store = Store::open(&disk, PAGE, Model::new()).unwrap();
+    for _ in 0..2 {
+        store.committer.defragment().unwrap();
+        store.put(Bucket::Lease, b"key", "value".into());
+        store.end_entry();
+        store.commit();
+        assert_eq!(store.backend.uncovered_bytes(), Some(PAGE as u64));
+        assert_eq!(check(&file_bytes(&disk)).uncovered_bytes, PAGE as u64);
+    }
+    while store.committer.cover_step(u64::MAX).unwrap() != CoverStep::Finished {}
+    assert_eq!(store.backend.uncovered_bytes(), Some(0));
+}
+
+#[test]
+fn a_damaged_sum_in_the_meta_page_does_not_condemn_an_intact_file() {
+    let (model, files) = history(1);
+    for at in 80..92 {
+        let mut bytes = files.last().unwrap().clone();
+        bytes[at] ^= 1;
+        bytes[PAGE + at] ^= 1;
+        let store = Store::open(&disk_with(&bytes), PAGE, Model::new()).unwrap();
+        assert!(is_right_or_fails(&store.backend.view(), &model));
+    }
+}
+
 /// The fixture is `etcd-3.7.3.db` after [`Committer::cover_step`] of 0.3.0.
 #[test]
 fn the_checksums_of_the_first_format_are_verified() {

@@ -267,7 +267,7 @@ fn read_and_hash(
             Ok(0) => break,
             Ok(read) => filled += read,
             Err(error) if error.is_damage() => {
-                return Err(api::Error::DamagedSnapshot.with_reason(error).into());
+                return Err(api::Error::DamagedForGood.with_reason(error).into());
             }
             Err(error) => return Err(server::from_mvcc(&error.into()).into()),
         }

@@ -292,7 +292,7 @@ async fn send_responses(
         let may_fragment = response.may_fragment();
         let message = response
             .into_message(stream.mvcc().as_ref())
-            .map_err(|error| Status::from(server::from_mvcc(&error)))?;
+            .map_err(|error| Status::from(context.member.watch_error(&error)))?;
         failpoint!("beforeSendWatchResponse", await if !message.created && !message.canceled);
         let parts = if may_fragment {
             fragments(message, context.config.message_bytes_max())

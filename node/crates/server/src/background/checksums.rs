@@ -51,6 +51,8 @@ pub(super) async fn run(member: Arc<Member>) {
                 pause = INTERVAL;
             }
             Err(reason) => {
+                // If the hashes differ, this records the finding.
+                let _ = member.compare_with_peers(0).await;
                 pause = (2 * pause).max(began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
                 tracing::warn!(reason, uncovered_bytes, next_attempt_in = ?pause, "a part of the database gets no checksums yet");
             }
@@ -65,10 +67,8 @@ async fn confirm(member: &Member, state: &State) -> Result<(), String> {
     if peers.is_empty() {
         return Ok(());
     }
-    if peers.len() > 1 {
-        // An etcd leader that reads a large database can be too late for the renewals of leases.
-        peers.retain(|peer| peer.id.0 != member.progress.leader());
-    }
+    // An etcd leader that reads a large database can be too late for the renewals of leases.
+    peers.sort_by_key(|peer| peer.id.0 == member.progress.leader());
     let began = Instant::now();
     let ours = member.compute_hash(0).await?;
     if !ours.is_comparable() {

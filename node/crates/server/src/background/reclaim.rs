@@ -61,7 +61,7 @@ pub(super) async fn run(member: Arc<Member>) {
         };
         let is_due = policy.is_due(member.clock.now(), sizes, is_compacting);
         // A copy would fail at the damaged page.
-        if !is_due || member.health.is_damaged() || member.committer.is_defragmenting() {
+        if !is_due || member.health.doubts_its_data() || member.committer.is_defragmenting() {
             continue;
         }
         let Some(result) = defragment(&member, sizes).await else {

@@ -8,15 +8,13 @@
 //!
 //! The member sends its clients away during the first attempt, if another member serves. After that it
 //! serves whatever it can verify, because some clients have no other endpoint. A halted member serves
-//! nothing.
+//! nothing. A member whose hash differs only lets a better one lead, because a leader sends snapshots.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use health::Cause;
 use marks::mark;
-use raftpb::MemberId;
 use tokio::sync::Notify;
 
 use crate::background::pace;
@@ -56,9 +54,8 @@ pub(super) async fn run(member: Arc<Member>, repairer: Repairer) {
 async fn watch_for_damage(member: &Arc<Member>, repairer: &Repairer, has_replaced: &Notify) {
     let mut reporter = Reporter { member, stored: member.state.get().finding() };
     loop {
-        let has_failed = AtomicBool::new(false);
         let state = member.state.get();
-        reporter.report(&has_failed).await;
+        reporter.report().await;
         if state.damage().is_none() {
             drop(state);
             pace::wait(member, DAMAGE_INTERVAL).await;
@@ -67,11 +64,11 @@ async fn watch_for_damage(member: &Arc<Member>, repairer: &Repairer, has_replace
         let keep_reporting = async {
             loop {
                 pace::wait(member, DAMAGE_INTERVAL).await;
-                reporter.report(&has_failed).await;
+                reporter.report().await;
             }
         };
         tokio::select! {
-            () = heal(member, repairer, &state, &has_failed) => {}
+            () = heal(member, repairer, &state) => {}
             () = keep_reporting => {}
         }
         if !is_current(member, &state) {
@@ -88,26 +85,30 @@ struct Reporter<'a> {
 }
 
 impl Reporter<'_> {
-    async fn report(&mut self, has_failed: &AtomicBool) {
+    async fn report(&mut self) {
         let member = self.member;
         let state = member.state.get();
         if member.committer.is_blocked() || state.mvcc.contradiction().is_some() {
             state.findings.halt();
         }
+        state.end_divergence_from_former_members();
         let damage = state.damage();
+        let finding = state.finding();
         member.health.set_sign(Cause::Damaged, damage.clone());
         member.health.set_sign(Cause::Diverged, state.findings.divergence.lock().clone());
         let retreat = if state.findings.is_halted() {
             Retreat::FromClients
-        } else if damage.is_none() || !has_better_peer(member).await {
+        } else if finding.is_none() || !member.has_better_peer().await {
             Retreat::None
-        } else if member.config.requests.auto_withdraw && !has_failed.load(Ordering::Relaxed) {
+        } else if damage.is_some()
+            && member.config.requests.auto_withdraw
+            && !state.findings.has_repair_failed()
+        {
             Retreat::FromClients
         } else {
             Retreat::FromLeading
         };
         member.health.set_retreat(retreat);
-        let finding = state.finding();
         if finding != self.stored {
             let storing = finding.clone();
             if with_files(member, move |files| files.store_finding(storing.as_ref())).await
@@ -119,13 +120,8 @@ impl Reporter<'_> {
     }
 }
 
-/// Whether another voter serves reads and reports no damage.
-async fn has_better_peer(member: &Member) -> bool {
-    member.peers.check_serving(MemberId(member.progress.leader())).await.serving > 0
-}
-
 /// Returns when the damage of this state has ended.
-async fn heal(member: &Member, repairer: &Repairer, state: &Arc<State>, has_failed: &AtomicBool) {
+async fn heal(member: &Member, repairer: &Repairer, state: &Arc<State>) {
     let mut backoff = PAUSE_FIRST;
     let mut pause = PAUSE_FIRST;
     loop {
@@ -148,7 +144,7 @@ async fn heal(member: &Member, repairer: &Repairer, state: &Arc<State>, has_fail
                 reason
             }
         };
-        has_failed.store(true, Ordering::Relaxed);
+        state.findings.set_repair_failed(true);
         let database = state.backend.snapshot();
         let checked = tokio::task::spawn_blocking(move || database.check()).await;
         let report = checked.ok().and_then(Result::ok);
@@ -161,9 +157,12 @@ async fn heal(member: &Member, repairer: &Repairer, state: &Arc<State>, has_fail
             member.lifecycle.fatal(message);
             return std::future::pending().await;
         }
-        // Without checksums, a check that finds nothing proves nothing.
-        let is_intact =
-            |report: &backend::Report| report.damaged_count + report.uncovered_bytes == 0;
+        // Without checksums, a check that finds nothing proves nothing. But a member without peers will
+        // get no better copy, and a person may have removed the damage with another program.
+        let is_alone = state.cluster.get().members().count() < 2;
+        let is_intact = |report: &backend::Report| {
+            report.damaged_count == 0 && (report.uncovered_bytes == 0 || is_alone)
+        };
         if !is_halted && report.as_ref().is_some_and(is_intact) {
             mark!("finding of damage ends without a repair");
             tracing::warn!(

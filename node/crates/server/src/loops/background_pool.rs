@@ -32,7 +32,7 @@ impl BackgroundWork for BackgroundPool {
         let hold = self.hold.clone();
         self.runtime.spawn_blocking(move || {
             let state = state.get();
-            if state.damage().is_some() {
+            if state.finding().is_some() {
                 return inbox.snapshot_ready(SnapshotReady { peer, snapshot: None });
             }
             let database = state.backend.snapshot();

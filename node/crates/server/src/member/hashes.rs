@@ -10,6 +10,7 @@ use crate::member::Member;
 use crate::peers::NO_KEYS_TO_HASH;
 use crate::peers::hashes::PeerPorts;
 use crate::peers::repair::ComputedHash;
+use crate::state::findings::peer_with_hash;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PeerHash {
@@ -102,7 +103,7 @@ impl Member {
             return Err("too few hashes can be compared".to_owned());
         }
         let others: Vec<String> =
-            differ.iter().map(|peer| format!("member {} has {}", peer.id, peer.hash)).collect();
+            differ.iter().map(|peer| peer_with_hash(peer.id, peer.hash)).collect();
         *state.findings.divergence.lock() = Some(format!(
             "found data inconsistency with peers: at revision {} the hash of this member is {}, but {}",
             ours.revision,

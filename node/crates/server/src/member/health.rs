@@ -36,7 +36,9 @@ impl Member {
         }));
         if self.state.get().findings.is_halted() {
             // Its reads wait for the repair. Its log keeps up, so the quorum can rely on its vote.
-            disks.retain(|finding| !matches!(finding.cause, Cause::FallsBehind | Cause::Unstable));
+            disks.retain(|finding| {
+                !matches!(finding.cause, Cause::FallsBehind | Cause::Unstable | Cause::Overloaded)
+            });
         }
         Verdict::new(disks, self.health.service())
     }

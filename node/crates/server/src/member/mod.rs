@@ -203,14 +203,17 @@ impl Member {
         if self.quota.allows(&self.state.get().backend, cost) {
             return Ok(());
         }
-        if is_accepted() {
-            Box::pin(self.activate_no_space(raft_client)).await;
+        if is_accepted() && !Box::pin(self.activate_no_space(raft_client)).await {
+            return Err(api::Error::Damaged);
         }
         Err(api::Error::NoSpace)
     }
 
-    /// Raises the NOSPACE alarm for this member.
-    pub(crate) async fn activate_no_space(&self, raft_client: &RaftClient) {
+    /// Raises the NOSPACE alarm for this member. Returns false if it has halted instead.
+    pub(crate) async fn activate_no_space(&self, raft_client: &RaftClient) -> bool {
+        if self.halts_instead_of_alarm().await {
+            return false;
+        }
         let alarm = pb::AlarmRequest {
             member_id: self.id.0,
             action: pb::alarm_request::AlarmAction::Activate as i32,
@@ -220,6 +223,7 @@ impl Member {
         if let Err(error) = self.propose_own(raft_client, request).await {
             tracing::warn!(%error, "raising the NOSPACE alarm failed");
         }
+        true
     }
 
     /// Waits until the compaction to this revision has deleted its records, and this is on disk.
@@ -267,7 +271,7 @@ impl Member {
     /// Commits the database, and returns its committed state, unless it is known to be damaged.
     pub async fn snapshot(&self) -> Result<backend::Snapshot, api::Error> {
         if let Some(damage) = self.state.get().damage() {
-            return Err(api::Error::DamagedSnapshot.with_reason(damage));
+            return Err(api::Error::DamagedForGood.with_reason(damage));
         }
         self.commit().await?;
         Ok(self.state.get().backend.snapshot())

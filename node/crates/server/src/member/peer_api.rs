@@ -173,7 +173,7 @@ impl PeerApi for MemberApi {
         // If all disks are slow, those that happen to sync in step serve prompt reads.
         self.get().is_ok_and(|(member, _)| {
             !member.health.service().is_withdrawn()
-                && !member.health.is_damaged()
+                && !member.health.doubts_its_data()
                 && !member.wal_metrics.activity.is_slow()
         })
     }

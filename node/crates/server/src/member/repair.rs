@@ -11,6 +11,32 @@ use crate::loops::raft_client::RaftClient;
 use crate::member::Member;
 
 impl Member {
+    /// Whether another voter serves reads and does not doubt its data.
+    pub(crate) async fn has_better_peer(&self) -> bool {
+        self.peers.check_serving(MemberId(self.progress.leader())).await.serving > 0
+    }
+
+    /// Halts a damaged member whose database is full, if another can serve. It does not compact, so
+    /// its alarm would stop the writes of members that have room.
+    pub(crate) async fn halts_instead_of_alarm(&self) -> bool {
+        let state = self.state.get();
+        if state.damage().is_some() && !state.findings.is_halted() && self.has_better_peer().await {
+            state.findings.halt();
+        }
+        state.findings.is_halted()
+    }
+
+    /// The error that ends a stream of watches. Clients resume such a stream without end and without a
+    /// word after `Unavailable`, which only helps if a repair or another member can serve them.
+    pub fn watch_error(&self, error: &mvcc::Error) -> api::Error {
+        let has_no_remedy =
+            self.state.get().findings.has_repair_failed() && !self.health.should_not_lead();
+        if error.is_damage() && has_no_remedy {
+            return api::Error::DamagedForGood.with_reason(error);
+        }
+        super::from_mvcc(error)
+    }
+
     /// Starts to send the database to a member. It needs no quorum, because the damaged member may be
     /// part of the only one.
     ///

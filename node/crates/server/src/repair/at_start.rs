@@ -18,10 +18,11 @@ use crate::loops::applier::replacement::Replacement;
 use crate::loops::received_databases::ReceivedDatabases;
 use crate::loops::snapshots::of_committed;
 use crate::peers::hashes::REQUEST_TIME_MAX;
-use crate::repair::fetch::Fetcher;
+use crate::repair::fetch::{Fetcher, blocking};
 use crate::repair::files::Files;
 use crate::repair::install::install;
 use crate::repair::log::Log;
+use crate::repair::running::{check_term, with_stack_of_applier};
 
 /// The pause between two attempts, while the peers may be starting.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -137,17 +138,26 @@ impl Repair<'_> {
 async fn accept(
     fetcher: &Fetcher,
     log: &Log,
-    replacement: Replacement,
+    mut replacement: Replacement,
     source: MemberInfo,
 ) -> Result<(DatabaseReceiver, Snapshot), String> {
-    let database = replacement.applier.backend().snapshot();
-    let applied = database.applied();
+    let fetched = replacement.applier.applied();
+    let stored = replacement.applier.cluster().get();
     // A member with a quorum has everything that is committed, unless its cluster was restored with the
     // same IDs. One without may just lag, and the log then has the rest.
-    let may_lag = log.position.is_ahead_of(applied) && !fetcher.ports.serves_read(&source).await;
-    log.position.check(applied, may_lag)?;
-    let stored = replacement.applier.cluster().get();
-    log.check_members(&stored, applied.index)?;
+    let may_lag = log.position.is_ahead_of(fetched) && !fetcher.ports.serves_read(&source).await;
+    let first = log.position.snapshot_index();
+    if may_lag && fetched.index < first {
+        let reader = log.reader();
+        let catch_up = move || {
+            check_term(&reader, fetched)?;
+            replacement.catch_up(&reader, first).map(|()| replacement)
+        };
+        replacement = blocking(move || with_stack_of_applier(catch_up)).await?;
+    }
+    let database = replacement.applier.backend().snapshot();
+    log.position.check(database.applied(), may_lag)?;
+    log.check_members(&stored, fetched.index)?;
     let requests = source.peer_urls.iter().map(|url| Box::pin(members_at(fetcher, url)));
     let (listed, _) = futures::future::select_ok(requests).await?;
     damage::check_same_members(stored.members(), &listed)?;

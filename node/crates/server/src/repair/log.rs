@@ -99,6 +99,11 @@ impl Log {
         })
     }
 
+    /// It also has some of the entries before the last snapshot.
+    pub(super) fn reader(&self) -> wal::Reader {
+        self.wal.reader()
+    }
+
     /// Checks the members in a database at `index` against the removals in this log.
     pub(super) fn check_members(&self, stored: &Membership, index: u64) -> Result<(), String> {
         let is_removed = |id| self.removed.get(id).is_some_and(|removal| *removal <= index);
@@ -147,6 +152,11 @@ fn applied_index(disk: &Arc<dyn Disk>, config: &Config) -> u64 {
 }
 
 impl Position {
+    /// The index of the last snapshot, before which no database can be installed.
+    pub(super) fn snapshot_index(&self) -> u64 {
+        self.snapshot.index
+    }
+
     /// Whether this log has committed entries that a database lacks.
     pub(super) fn is_ahead_of(&self, database: Applied) -> bool {
         database.index < self.commit()

@@ -136,7 +136,7 @@ impl Repairer {
 }
 
 /// Checks that a database has the history of this member's log.
-fn check_term(log: &wal::Reader, fetched: Applied) -> Result<(), String> {
+pub(super) fn check_term(log: &wal::Reader, fetched: Applied) -> Result<(), String> {
     let Applied { index, term } = fetched;
     let entries = log.entries(index, index + 1, 0).map_err(|error| {
         format!("its database ends at entry {index}, which this member cannot read from its log: {error}")
@@ -150,7 +150,7 @@ fn check_term(log: &wal::Reader, fetched: Applied) -> Result<(), String> {
     }
 }
 
-fn with_stack_of_applier<T: Send>(
+pub(super) fn with_stack_of_applier<T: Send>(
     work: impl FnOnce() -> Result<T, String> + Send,
 ) -> Result<T, String> {
     std::thread::scope(|scope| {

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use raftpb::MemberId;
 
 /// The findings that the stores do not record themselves.
 #[derive(Debug, Default)]
@@ -12,6 +13,7 @@ pub(crate) struct Findings {
     pub(crate) divergence: Mutex<Option<String>>,
     is_halted: AtomicBool,
     is_being_repaired: AtomicBool,
+    has_repair_failed: AtomicBool,
 }
 
 /// While it exists, the log keeps the entries that a fetched database will need.
@@ -35,6 +37,15 @@ impl Findings {
         RepairGuard(self)
     }
 
+    pub(crate) fn set_repair_failed(&self, has_failed: bool) {
+        self.has_repair_failed.store(has_failed, Ordering::Relaxed);
+    }
+
+    /// Whether an attempt to repair the present damage has failed.
+    pub(crate) fn has_repair_failed(&self) -> bool {
+        self.has_repair_failed.load(Ordering::Relaxed)
+    }
+
     /// Whether a [`RepairGuard`] exists.
     pub(crate) fn is_being_repaired(&self) -> bool {
         self.is_being_repaired.load(Ordering::Relaxed)
@@ -45,6 +56,17 @@ impl Drop for RepairGuard<'_> {
     fn drop(&mut self) {
         self.0.is_being_repaired.store(false, Ordering::Relaxed);
     }
+}
+
+/// How the text of a divergence names a peer.
+pub(crate) fn peer_with_hash(peer: MemberId, hash: u32) -> String {
+    format!("member {peer} has {hash}")
+}
+
+/// The peers that the text of a divergence names.
+pub(super) fn differing_peers(text: &str) -> Vec<MemberId> {
+    let id = |rest: &str| u64::from_str_radix(rest.split_once(" has ")?.0, 16).ok();
+    text.split("member ").filter_map(id).map(MemberId).collect()
 }
 
 /// What a member keeps across a restart.

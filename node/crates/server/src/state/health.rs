@@ -81,9 +81,9 @@ impl HealthState {
         findings
     }
 
-    /// Whether this member reports that its database is damaged.
-    pub(crate) fn is_damaged(&self) -> bool {
-        self.signs.lock().contains_key(&Cause::Damaged)
+    /// Whether this member reports that its database is damaged, or differs from those of peers.
+    pub(crate) fn doubts_its_data(&self) -> bool {
+        self.signs.lock().keys().any(|cause| matches!(cause, Cause::Damaged | Cause::Diverged))
     }
 
     /// Whether this member has withdrawn because of its data, and so serves no read at all.

@@ -62,6 +62,16 @@ impl State {
     pub(crate) fn clear_damage(&self) {
         self.backend.clear_damage();
         *self.findings.damage.lock() = None;
+        self.findings.set_repair_failed(false);
+    }
+
+    /// Ends a divergence when a person has decided it, by removing all members that differed.
+    pub(crate) fn end_divergence_from_former_members(&self) {
+        let cluster = self.cluster.get();
+        self.findings.divergence.lock().take_if(|text| {
+            let peers = findings::differing_peers(text);
+            !peers.is_empty() && peers.iter().all(|peer| cluster.member(*peer).is_none())
+        });
     }
 
     /// Records an error of the key-value store if it proves damage, and returns whether it does.

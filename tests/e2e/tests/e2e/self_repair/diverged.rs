@@ -4,9 +4,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use backend::{Backend, Bucket};
-use testkit::{Member, eventually};
+use testkit::{Member, eventually, metric};
 
-use super::{PATIENCE, WRITTEN, kept, start, until_logged, until_reported};
+use super::{PATIENCE, WRITTEN, damage_value, kept, start, until_logged, until_reported};
 use crate::membership::id_of;
 
 /// Restarts the member with another first letter of the value, as a fault of a program could store it.
@@ -73,6 +73,26 @@ fn the_finding_of_the_scrub_says_who_differs_and_writes_go_on() {
     until_logged(member, &format!("member {other} has"));
     member.etcdctl().ok(&["put", "key", "value"]);
     assert!(!member.log_text().contains("trying to repair") && !kept(member).exists());
+
+    // A leader sends snapshots.
+    let id = id_of(&cluster.etcdctl(), &cluster.members[0].peer_url);
+    cluster.etcdctl().run(&["move-leader", &id]);
+    eventually("another leader", PATIENCE, || {
+        (cluster.leader() != 0).then_some(()).ok_or_else(|| cluster.members[0].log_text())
+    });
+}
+
+#[test]
+fn damage_from_before_the_checksums_gets_none_and_is_reported() {
+    let Some(mut cluster) = start("damage_of_etcd", &[]) else { return };
+    let member = &mut cluster.members[0];
+    member.terminate();
+    testkit::disk::remove_checksums(&member.data_dir);
+    damage_value(member);
+    member.start();
+    member.etcdctl().ok(&["defrag"]);
+    until_reported(member, "Diverged");
+    assert!(metric(&member.endpoint(), "quorate_db_checksummed_ratio") < 1.0);
 }
 
 #[test]

@@ -61,3 +61,19 @@ fn the_pages_of_etcd_get_checksums_and_raise_no_finding() {
     assert_holds(&read_all(&[member.endpoint()], "load"), &acknowledged);
     assert_equal_hashes(&cluster);
 }
+
+#[test]
+fn both_members_get_checksums_while_the_third_is_down() {
+    let Some(mut cluster) = Cluster::start(&Spec::of(Kind::Etcd, 3)) else {
+        return report_skipped_test("checksums_with_member_down", MISSING);
+    };
+    cluster.etcdctl().ok(&["put", "key", "value"]);
+    cluster.members.iter_mut().for_each(Member::kill);
+    for member in &mut cluster.members[..2] {
+        member.kind = Kind::Quorate;
+        member.spawn();
+    }
+    for member in &cluster.members[..2] {
+        until_logged(member, "adding checksums to the database");
+    }
+}
