@@ -1,6 +1,7 @@
 //! What the simulation knows about the machines of the members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::task::Waker;
 
 use simkernel::{DiskFault, MachineId};
@@ -14,6 +15,8 @@ pub(crate) const WAL: &str = "/data/member/wal";
 pub(crate) const SNAP: &str = "/data/member/snap";
 pub(crate) const DATABASE: &str = "/data/member/snap/db";
 pub(crate) const INDEX_CACHE: &str = "/data/member/index";
+pub(crate) const SCRUB_PLACE: &str = "/data/member/scrub";
+pub(crate) const FINDING: &str = "/data/member/repair-request";
 
 pub(crate) const CLIENT_PORT: u16 = 2379;
 pub(crate) const PEER_PORT: u16 = 2380;
@@ -27,6 +30,8 @@ pub(crate) struct Cluster {
     pub leader: Option<MachineId>,
     /// Until then the operator makes one change after the other.
     pub hurries_until_us: u64,
+    /// The voters can spare one of them, and the operator is changing nothing.
+    pub may_lose_voter: bool,
     /// The next fault waits for a log line.
     pub awaited_line: Option<AwaitedLine>,
 }
@@ -47,7 +52,9 @@ pub(crate) struct Node {
     pub signal: Option<i32>,
     /// Its disk has returned errors during the life of its process.
     pub has_disk_errors: bool,
-    pub is_damaged: bool,
+    /// Its log or a `.snap` file is damaged, or its machine is gone. The operator replaces it.
+    pub is_lost: bool,
+    pub damage: Damage,
     /// Somebody has asked for its removal.
     pub may_be_removed: bool,
     /// When the operator has first seen that it is removed.
@@ -58,6 +65,19 @@ pub(crate) struct Node {
     pub logged_members: [Vec<u64>; 2],
     /// The index of the last membership change but one in its log when its process started.
     pub known_change: u64,
+}
+
+/// What the faults have done to the database of a member.
+#[derive(Debug, Default)]
+pub(crate) struct Damage {
+    /// Whether it was ever damaged or deleted. A reader of an old commit may find that much later.
+    pub has_occurred: bool,
+    /// Until the file is intact, and the member has served with it.
+    pub is_pending: bool,
+    /// Its process has lost files, or has logged that it gives up.
+    pub may_exit: bool,
+    /// The inodes of the damaged files.
+    files: BTreeSet<u64>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -114,9 +134,14 @@ impl Cluster {
 
     /// Since when a member has been running without a fault.
     pub(crate) fn healthy_since_us(&self, machine: MachineId) -> Option<u64> {
+        self.voting_since_us(machine).filter(|_| !self.nodes[&machine].damage.is_pending)
+    }
+
+    /// The same, but its database may be damaged.
+    pub(crate) fn voting_since_us(&self, machine: MachineId) -> Option<u64> {
         let node = self.nodes.get(&machine)?;
         let is_sick = self.conditions.values().any(|condition| condition.sick.contains(&machine));
-        let is_healthy = !is_sick && !node.is_damaged && node.signal.is_none();
+        let is_healthy = !is_sick && !node.is_lost && node.signal.is_none();
         Some(node.started_us.filter(|_| is_healthy)?.max(node.recovered_us))
     }
 
@@ -133,6 +158,25 @@ impl Cluster {
             _ => false,
         })
     }
+}
+
+impl Damage {
+    /// A fault has damaged this file, or has deleted the database.
+    pub(crate) fn begin(&mut self, inode: Option<u64>) {
+        self.has_occurred = true;
+        self.is_pending = true;
+        self.files.extend(inode);
+    }
+
+    /// Whether a fault has damaged the present database file.
+    pub(crate) fn is_in(&self, disk: &MemDisk) -> bool {
+        database_inode(disk).is_some_and(|inode| self.files.contains(&inode))
+    }
+}
+
+/// `None` if the disk has no database.
+pub(crate) fn database_inode(disk: &MemDisk) -> Option<u64> {
+    disk.inode(Path::new(DATABASE)).ok().map(|inode| inode.number)
 }
 
 /// A machine answers at the addresses of all networks, so a member can change its URL.

@@ -17,7 +17,7 @@ use crate::cluster::Stage;
 use crate::liveness::{self, BOUND_US};
 use crate::violation::{Checked, Violation};
 use crate::world::World;
-use crate::{CLIENTS_TO_US, MILLISECOND_US, SECOND_US, members, workloads};
+use crate::{CLIENTS_TO_US, MILLISECOND_US, SECOND_US, members, repairs, workloads};
 
 /// For each step.
 const TIME_MAX_US: u64 = 2 * BOUND_US;
@@ -44,6 +44,9 @@ pub(crate) async fn run(world: Rc<World>) {
 async fn heal(channel: &Channel) -> Checked {
     let world = &channel.world;
     let voters = || world.properties.borrow().logs.membership().voters();
+    if !repairs::heal(channel).await? {
+        return Ok(());
+    }
     eventually(world, "the operator has ended", async || {
         world.operator_has_ended.get().then_some(()).ok_or("it works")
     })

@@ -30,6 +30,7 @@ mod model;
 mod operator;
 mod promptness;
 mod properties;
+mod repairs;
 mod report;
 mod run;
 mod settings;
@@ -71,7 +72,7 @@ pub enum Breakage {
     ReadWithoutPermission,
     /// Watchers miss a response.
     DroppedEvents,
-    /// A value changes in the database of a member.
+    /// A value changes in a database that has no checksums.
     ChangedRecord,
     /// Somebody raises NOSPACE.
     FalseAlarm,

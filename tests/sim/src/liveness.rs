@@ -1,5 +1,8 @@
 //! Liveness: while a majority of the voters is healthy, it serves reads and writes within a bound,
 //! whatever the others do. If the others are all down, each healthy voter does.
+//!
+//! A voter with a damaged database need not serve, but counts for the majority next to a healthy good
+//! copy.
 
 use std::rc::Rc;
 
@@ -11,7 +14,7 @@ use simkernel::MachineId;
 use crate::calls::{Reply, Request};
 use crate::clients::Channel;
 use crate::world::World;
-use crate::{SECOND_US, workloads};
+use crate::{SECOND_US, repairs, workloads};
 
 /// A leader that cannot apply entries is replaced after 5 to 15 election timeouts, and a silent
 /// connection after 5 seconds.
@@ -50,10 +53,20 @@ pub(crate) async fn run(world: Rc<World>) {
 }
 
 fn has_healthy_majority(world: &World) -> bool {
-    let cluster = world.cluster.borrow();
-    let is_healthy = |machine| cluster.healthy_since_us(machine).is_some();
+    let is_healthy = |machine| counts_since_us(world, machine).is_some();
     let memberships = world.properties.borrow().logs.possible_memberships();
     memberships.iter().all(|membership| membership.has_quorum(is_healthy))
+}
+
+/// Since when a voter counts for a healthy majority.
+fn counts_since_us(world: &World, machine: MachineId) -> Option<u64> {
+    let cluster = world.cluster.borrow();
+    let voting_us = cluster.voting_since_us(machine)?;
+    if !cluster.nodes[&machine].damage.is_pending {
+        return Some(voting_us);
+    }
+    let copies = repairs::good_copies(world, machine).into_iter();
+    Some(copies.filter_map(|copy| cluster.healthy_since_us(copy)).min()?.max(voting_us))
 }
 
 /// Makes a write that changes nothing and needs no space, and a linearizable read.
@@ -89,8 +102,8 @@ fn check(world: &World) {
     let cluster = world.cluster.borrow();
     let is_healthy = |machine| cluster.healthy_since_us(machine).is_some_and(|us| us <= since_us);
     let memberships = world.properties.borrow().logs.possible_memberships();
-    if memberships.is_empty()
-        || !memberships.iter().all(|membership| membership.has_quorum(is_healthy))
+    let counts = |machine| counts_since_us(world, machine).is_some_and(|us| us <= since_us);
+    if memberships.is_empty() || !memberships.iter().all(|membership| membership.has_quorum(counts))
     {
         return;
     }

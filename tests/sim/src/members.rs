@@ -23,9 +23,15 @@ const ALARMING_LINES: &[&str] = &[
     "stale records",
     "two processes run as this member",
     "differs from the records",
-    // A successful repair would hide that the member has broken its own files.
-    "the database is damaged",
 ];
+
+/// The same for lines that a damaged database causes. A successful repair would hide that the member
+/// has broken its own files.
+const DAMAGE_LINES: &[&str] = &["the database is damaged", "its damaged database"];
+
+/// The reasons for which a member with a damaged database ends: it cannot start or has no peers, or
+/// its log has grown too long.
+const EXIT_LINES: &[&str] = &["The automatic repair has failed", "as much as a start can read"];
 
 /// Adds the first members, and starts them.
 pub(crate) fn start_cluster(world: &Rc<World>) {
@@ -82,6 +88,7 @@ pub(crate) async fn start_after(world: Rc<World>, machine: MachineId, us: u64) {
     }
     node.started_us = Some(world.now_us());
     node.has_disk_errors = has_disk_errors;
+    node.damage.may_exit = false;
     node.known_change = world.properties.borrow().logs.last_change_but_one(machine);
     world.headline(format_args!("n{machine} starts"));
     let command = command(&world, machine);
@@ -114,25 +121,30 @@ pub(crate) fn cut_power(world: &World, machine: MachineId) {
 pub(crate) fn on_end(world: &Rc<World>, machine: MachineId, end: &End) {
     world.headline(format_args!("n{machine} has ended: {end:?}"));
     world.properties.borrow_mut().logs.on_end(machine);
+    let is_log_blocked = world.kernel.borrow_mut().machine(machine).log_room.is_some();
     let mut cluster = world.cluster.borrow_mut();
     let node = cluster.node(machine);
+    // The line with its reason may never have arrived.
+    node.damage.may_exit |= is_log_blocked && node.damage.is_pending;
     let signal = node.signal.take();
     node.started_us = None;
     node.ended_us = world.now_us();
     // A join fails if the peers do not answer, or if the membership has changed.
     let has_log = has_log(node);
-    let may_fail = node.has_disk_errors || node.is_damaged || node.may_be_removed || !has_log;
+    let may_fail = node.has_disk_errors || node.is_lost || node.may_be_removed || !has_log;
     let has_reason = match end {
         End::Exit(0) => signal.is_some() || node.may_be_removed,
-        End::Exit(1) => may_fail,
+        End::Exit(1) => may_fail || node.damage.may_exit,
         End::Signal(ended_by) => signal == Some(*ended_by),
         _ => false,
     };
     if !has_reason {
         world.violate("exit", format!("n{machine} has ended without a reason: {end:?}"));
     }
-    if !node.is_damaged {
-        world.observe(Observation::Store { machine, disk: node.disk.copy(), revision_min: 0 });
+    if !node.is_lost {
+        let may_be_damaged = node.damage.is_in(&node.disk);
+        let disk = node.disk.copy();
+        world.observe(Observation::Store { machine, disk, revision_min: 0, may_be_damaged });
     }
     if signal.is_none() && *end == End::Exit(0) {
         world.reach("removed member has ended");
@@ -165,9 +177,18 @@ pub(crate) fn on_log_line(world: &World, machine: MachineId, line: &str) {
     let node = cluster.node(machine);
     if level != "info"
         && let Some(part) = ALARMING_LINES.iter().find(|part| message.contains(**part))
-        && (!node.is_damaged || *part == "panicked")
+        && (!node.is_lost || *part == "panicked")
     {
         world.violate("log", format!("n{machine} logs {message}"));
+    }
+    let has_any =
+        |parts: &[&str]| level != "info" && parts.iter().any(|part| message.contains(part));
+    if has_any(DAMAGE_LINES) || has_any(EXIT_LINES) {
+        if !node.is_lost && !node.damage.has_occurred {
+            world.violate("log", format!("n{machine} logs {message}"));
+        }
+        node.damage.begin(None);
+        node.damage.may_exit |= has_any(EXIT_LINES);
     }
     if message.starts_with("\"switched to configuration") {
         node.logged_members = ["incoming: Configuration { voters: {", " learners: {"]

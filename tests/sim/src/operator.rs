@@ -1,5 +1,5 @@
 //! A careless administrator, who changes the membership whatever the state of the members, and so
-//! relies on the strict check. It also damages a member's files now and then, and then replaces it.
+//! relies on the strict check. It also damages a member's log now and then, and then replaces it.
 //!
 //! The property: no accepted change costs the quorum.
 
@@ -59,21 +59,23 @@ pub(crate) async fn run(world: Rc<World>) {
         world.sleep(PAUSE_US).await;
         let membership = membership(&world);
         start_and_retire(&world, &membership);
-        let damaged = membership.seats.values().map(|seat| seat.machine);
-        let damaged =
-            damaged.into_iter().find(|machine| world.cluster.borrow().nodes[machine].is_damaged);
-        world.operator_has_ended.set(damaged.is_none() && !world.has_faults());
-        let hurries = world.now_us() < world.cluster.borrow().hurries_until_us && damaged.is_none();
+        let mut machines = membership.seats.values().map(|seat| seat.machine);
+        let lost = machines.find(|machine| world.cluster.borrow().nodes[machine].is_lost);
+        let may_lose_voter = lost.is_none() && operator.may_damage(&membership);
+        world.cluster.borrow_mut().may_lose_voter = may_lose_voter;
+        world.operator_has_ended.set(lost.is_none() && !world.has_faults());
+        let hurries = world.now_us() < world.cluster.borrow().hurries_until_us && lost.is_none();
         if (world.now_us() < next_us.min(FAULTS_TO_US) && !hurries) || membership.seats.is_empty() {
             continue;
         }
+        world.cluster.borrow_mut().may_lose_voter = false;
         let mut gap_us = world.settings.change_gap_us;
-        if let Some(damaged) = damaged {
-            operator.attempt(Change::Remove(damaged), &membership).await;
+        if let Some(lost) = lost {
+            operator.attempt(Change::Remove(lost), &membership).await;
             gap_us = 2 * SECOND_US;
         } else if !world.has_faults() {
             continue;
-        } else if operator.may_damage(&membership) && world.one_in(6) {
+        } else if may_lose_voter && world.one_in(6) {
             faults::damage(&world, world.pick(&membership.voters()));
             gap_us = 40 * SECOND_US;
         } else {
@@ -140,7 +142,7 @@ fn start_and_retire(world: &Rc<World>, membership: &Membership) {
         let node = cluster.node(machine);
         let removed_us = *node.removed_us.get_or_insert(world.now_us());
         let may_be_needed = possible.iter().any(|members| members.voters().contains(&machine));
-        if !may_be_needed && (node.is_damaged || world.now_us() > removed_us + RETIRE_AFTER_US) {
+        if !may_be_needed && (node.is_lost || world.now_us() > removed_us + RETIRE_AFTER_US) {
             node.stage = Stage::Retired;
             drop(cluster);
             members::signal(world, machine, libc::SIGKILL);
@@ -182,9 +184,9 @@ impl Operator {
             }
             (Err(_), _) => {
                 world.reach("change refused");
-                // A damaged member may fail after it has proposed the change.
+                // A member with a damaged log may fail after it has proposed the change.
                 let mut cluster = world.cluster.borrow_mut();
-                if let Some(kept) = first_removal.filter(|_| !cluster.nodes[&machine].is_damaged) {
+                if let Some(kept) = first_removal.filter(|_| !cluster.nodes[&machine].is_lost) {
                     cluster.node(kept).may_be_removed = false;
                 }
             }

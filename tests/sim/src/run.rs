@@ -10,7 +10,8 @@ use crate::subject::Subject;
 use crate::violation::Checked;
 use crate::world::World;
 use crate::{
-    MILLISECOND_US, Options, clients, faults, healing, liveness, members, operator, withdrawal,
+    MILLISECOND_US, Options, clients, faults, healing, liveness, members, operator, repairs,
+    withdrawal,
 };
 
 /// Runs one seed.
@@ -37,6 +38,7 @@ pub fn run(subject: &Rc<Subject>, seed: u64, options: Options) -> Result<Report,
     world.spawn(operator::run(world.clone()));
     world.spawn(liveness::run(world.clone()));
     world.spawn(withdrawal::run(world.clone()));
+    world.spawn(repairs::run(world.clone()));
     world.spawn(healing::run(world.clone()));
     let result = alternate(&world);
 

@@ -27,7 +27,7 @@ const FLAGS: &[(&str, &[&str])] = &[
     ("index-cache-min-bytes", &["0", "0", "98304"]),
     ("max-request-bytes", &["26000", "100000"]),
     ("watch-progress-notify-interval", &["1s", "5s"]),
-    ("scrub-interval", &["20s"]),
+    ("scrub-interval", &["3s", "20s"]),
     ("corrupt-check-time", &["0s", "20s"]),
     ("compact-hash-check-time", &["2s", "10s"]),
     ("initial-election-tick-advance", &["true", "false"]),
@@ -129,6 +129,11 @@ impl Settings {
             settings.flags.push(("auto-withdraw", "false"));
         }
         settings
+    }
+
+    /// Whether each member reads all of its database several times in a run.
+    pub(crate) fn has_scrub(&self) -> bool {
+        self.flags.iter().any(|(name, _)| *name == "scrub-interval")
     }
 }
 

@@ -53,7 +53,8 @@ fn only_sick_voter(world: &World) -> Option<MachineId> {
     let is_checked = world.trace.borrow().last_headline_us() < settled_us
         && condition.effects.iter().all(is_gray)
         && has_started
-        && !node.is_damaged
+        && !node.is_lost
+        && !node.damage.is_pending
         && node.signal.is_none()
         && voters.contains(&machine)
         && voters.len() >= 3

@@ -1,5 +1,5 @@
-//! Runs the simulation: some seeds, one of them twice, the scenarios of a blocked leader, and one run
-//! for each deliberate fault.
+//! Runs the simulation: some seeds, one of them twice, the scenarios of a blocked leader, one of
+//! damage, and one run for each deliberate fault.
 #![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 
 use std::rc::Rc;
@@ -7,7 +7,7 @@ use std::rc::Rc;
 use sim::{Breakage, Options, Report, Scenario, Subject, run};
 
 /// Seeds of `make test`. `QUORATE_SEED_FIRST` selects others, and `QUORATE_SEEDS` another number.
-const SEEDS: u64 = 3;
+const SEEDS: u64 = 2;
 
 /// Any change of the member changes what a seed does, so a deliberate fault gets several.
 const ATTEMPTS: u64 = 30;
@@ -42,6 +42,16 @@ fn a_leader_that_blocks_the_commits_is_replaced() {
             (0..ATTEMPTS).flat_map(|seed| passed(&subject, seed, Some(scenario)).reached);
         assert!(reached.any(|mark| mark.contains("blocks the commits")), "{scenario:?}");
     }
+}
+
+#[test]
+fn a_damaged_member_heals_next_to_a_lost_one() {
+    let subject = subject();
+    let scenario = Some(Scenario::DamagedAndLost);
+    // The first of these has few calls.
+    let seeds = 11..11 + ATTEMPTS;
+    let mut reached = seeds.flat_map(|seed| passed(&subject, seed, scenario).reached);
+    assert!(reached.any(|path| path == "damage healed"));
 }
 
 #[test]

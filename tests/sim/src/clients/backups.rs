@@ -48,15 +48,14 @@ pub(super) async fn take(channel: Channel, machine: MachineId) {
     };
     world.line(format_args!("n{machine} has sent a backup after revision {revision}"));
     world.reach("backup taken");
-    if world.cluster.borrow().nodes[&machine].is_damaged {
-        return;
-    }
+    // A damaged log may seem to end earlier.
+    let revision_min = if world.cluster.borrow().nodes[&machine].is_lost { 0 } else { revision };
     let disk = MemDisk::new();
     let file = disk.create_dir_all(Path::new(SNAP));
     let file = file.and_then(|()| disk.open(Path::new(DATABASE), OpenMode::Create));
     let database = &bytes[..bytes.len().saturating_sub(HASH_BYTES)];
     file.and_then(|file| file.write_all_at(database, 0)).expect("this disk has no faults");
-    world.observe(Observation::Store { machine, disk, revision_min: revision });
+    world.observe(Observation::Store { machine, disk, revision_min, may_be_damaged: false });
 }
 
 async fn receive(channel: &Channel, machine: MachineId) -> Result<Vec<u8>, Error> {

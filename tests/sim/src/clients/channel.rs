@@ -53,9 +53,13 @@ impl Channel {
         let token = login.as_ref().map(|login| login.token.as_str());
         let stopwatch = Stopwatch::start(world, machine);
         let mut reply = methods::send(Target { channel: self, machine, token }, &request).await;
-        // A damaged member may fail in any way.
-        if reply.is_err() && world.cluster.borrow().nodes[&machine].is_damaged {
+        // A member with a damaged log may fail in any way.
+        if reply.is_err() && world.cluster.borrow().nodes[&machine].is_lost {
             reply = Err(Error::Stopped);
+        }
+        let was_damaged = world.cluster.borrow().nodes[&machine].damage.has_occurred;
+        if reply == Err(Error::Damaged) && !was_damaged {
+            world.violate("repairs", format!("n{machine} returns damage that no fault has caused"));
         }
         match &reply {
             Ok(response) => world.line(format_args!("call {number} gets {response}")),

@@ -115,6 +115,14 @@ pub(crate) fn renew_once(world: &Rc<World>, machine: MachineId, after_us: Range<
     }
 }
 
+/// Sends a transaction that a member with damaged records can only begin.
+pub(crate) fn read_between_puts(world: &Rc<World>, machine: MachineId) {
+    let channel = Channel::new(world);
+    let request = Request::Kv(with_context(world, workloads::read_between_puts));
+    // The properties check the reply.
+    world.spawn(async move { drop(channel.call_as_root(machine, request).await) });
+}
+
 /// Has the properties compare the hashes of all members for a revision. Returns how many have one.
 pub(crate) async fn compare_hashes(
     channel: &Channel,

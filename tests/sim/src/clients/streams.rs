@@ -145,7 +145,12 @@ fn take(
     if is_broken && !response.events.is_empty() && world.one_in(10) {
         return Ok(());
     }
+    let is_damaged = response.cancel_reason.contains(&Error::Damaged.to_string());
     match with_context(world, |context| watcher.on_response(response, context)) {
+        Ok(_) if is_damaged => {
+            world.reach("watch cancelled for damage");
+            Err(Error::Damaged)
+        }
         Ok(true) => Ok(()),
         Ok(false) => Err(Error::InvalidAuthToken),
         Err(violation) => {

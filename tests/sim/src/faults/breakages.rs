@@ -1,6 +1,5 @@
 //! The deliberate faults of [`Breakage`] that happen at one moment.
 
-use std::path::Path;
 use std::rc::Rc;
 
 use api::etcdserverpb as pb;
@@ -9,9 +8,10 @@ use bytes::Bytes;
 
 use super::conditions::{impose, isolate};
 use super::crashes::{Crash, crash};
+use super::database;
 use crate::calls::Request;
 use crate::clients::{self, Channel};
-use crate::cluster::{DATABASE, Effect};
+use crate::cluster::Effect;
 use crate::world::World;
 use crate::{Breakage, FAULTS_TO_US, SECOND_US, workloads};
 
@@ -45,9 +45,10 @@ pub(super) async fn run(world: Rc<World>) {
                 .await;
             // Until the record is in the file.
             let _ = channel.call_as_root(1, Request::Defragment).await;
-            change_record(&world);
+            database::strip_checksums(&world, 1);
+            database::change(&world, 1, &MARKED);
+            world.sleep(3 * SECOND_US).await;
             clients::compare_hashes(&channel, &[1, 2, 3], world.revision.get()).await;
-            crash(&world, 1, Crash::Kill, 0);
         }
         Breakage::Stuck => {
             let effects = vec![Effect::Pause(1), Effect::Pause(2)];
@@ -55,18 +56,5 @@ pub(super) async fn run(world: Rc<World>) {
         }
         Breakage::NoWithdrawal => isolate(&world, 1, FAULTS_TO_US).await,
         _ => {}
-    }
-}
-
-fn change_record(world: &World) {
-    let disk = world.cluster.borrow().nodes[&1].disk.clone();
-    let path = Path::new(DATABASE);
-    let content = platform::read_all(&disk, path, u64::MAX).unwrap_or_default();
-    let written = disk.inode(path).map(|inode| disk.written(inode.number)).unwrap_or_default();
-    let used = &content[..written.last().map_or(0, |chunk| chunk.end as usize)];
-    for (bytes, offset) in used.windows(MARKED.len()).zip(0..) {
-        if bytes == MARKED {
-            world.kernel.borrow_mut().damage(1, path, offset, 1).expect("the file was just read");
-        }
     }
 }

@@ -1,7 +1,5 @@
-//! Flips a bit in a file of a member, which may then stop, but must not serve anything wrong.
-//!
-//! In the database only the first bytes of a page are damaged. etcd's format has no checksum for keys
-//! and values, so only a comparison of the members' hashes can find a change of these.
+//! Flips a bit in the log of a member or in a file next to it. The member may then stop, but must not
+//! serve anything wrong. `database` has the faults of the database.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -13,19 +11,15 @@ use testplatform::MemDisk;
 
 use super::crashes::{self, Crash};
 use crate::SECOND_US;
-use crate::cluster::{DATABASE, INDEX_CACHE, SNAP, WAL};
+use crate::cluster::{INDEX_CACHE, SNAP, WAL};
 use crate::world::World;
-
-/// A page begins with its number.
-const PAGE_NUMBER_BYTES: u64 = 8;
 
 pub(crate) fn damage(world: &Rc<World>, machine: MachineId) {
     let disk = world.cluster.borrow().nodes[&machine].disk.clone();
-    let paths = match world.between(0..6) {
+    let paths = match world.between(0..5) {
         0..3 => files(&disk, WAL, ".wal"),
         3 => files(&disk, SNAP, ".snap"),
-        4 => vec![INDEX_CACHE.into()],
-        _ => vec![DATABASE.into()],
+        _ => vec![INDEX_CACHE.into()],
     };
     let Some(path) = paths.get(world.between(0..paths.len() as u64) as usize) else { return };
     let Some(offset) = choose_byte(world, &disk, path) else { return };
@@ -39,7 +33,7 @@ pub(crate) fn damage(world: &Rc<World>, machine: MachineId) {
         world.properties.borrow_mut().logs.on_damage(machine);
     }
     // A cache is never needed.
-    world.cluster.borrow_mut().node(machine).is_damaged = path != Path::new(INDEX_CACHE);
+    world.cluster.borrow_mut().node(machine).is_lost = path != Path::new(INDEX_CACHE);
     if !world.one_in(3) {
         crashes::crash(world, machine, Crash::Kill, world.between(0..SECOND_US));
     }
@@ -65,11 +59,6 @@ fn choose_byte(world: &World, disk: &MemDisk, path: &Path) -> Option<u64> {
     let first = if world.one_in(3) { chunks.len().checked_sub(1)? } else { 0 };
     let chunk = chunks.get(world.between(first as u64..chunks.len() as u64) as usize)?;
     let bytes = read(chunk)?;
-    if path == Path::new(DATABASE) {
-        // Otherwise the chunk continues a large page.
-        let is_page = bytes.starts_with(&(chunk.start / bytes.len() as u64).to_le_bytes());
-        return is_page.then(|| chunk.start + world.between(0..PAGE_NUMBER_BYTES));
-    }
     let used = bytes.iter().rposition(|byte| *byte != 0)? as u64 + 1;
     Some(chunk.start + world.between(0..used))
 }

@@ -8,6 +8,8 @@ mod breakages;
 mod conditions;
 mod crashes;
 mod damage;
+mod database;
+mod pages;
 mod scenarios;
 mod stalls;
 
@@ -21,6 +23,7 @@ use self::conditions::{impose, isolate, links, others};
 use self::crashes::Crash;
 pub(crate) use self::crashes::{on_ambush, on_write};
 pub(crate) use self::damage::damage;
+use self::database::DAMAGES;
 pub use self::scenarios::Scenario;
 use crate::clients::{self, any_member};
 use crate::cluster::{AwaitedLine, CLIENTS, DATA, Effect, LinkFault, SNAP, WAL};
@@ -70,6 +73,10 @@ enum Fault {
     Pause,
     BlockedLog,
     ClockJump,
+    /// Of the database of one member, or of several.
+    Damage,
+    /// The database is as etcd would have written it.
+    NoChecksums,
     /// No fault, but calls.
     Burst,
     Scenario(Scenario),
@@ -107,6 +114,18 @@ const FAULTS: &[Fault] = &[
     Fault::Scenario(Scenario::SecondCrash),
 ];
 
+/// A seed with these has no database without checksums, in which damage could not be found.
+const DAMAGE_FAULTS: &[Fault] = &[
+    Fault::Damage,
+    Fault::Damage,
+    Fault::Damage,
+    Fault::Damage,
+    Fault::Scenario(Scenario::TwoDamaged),
+    Fault::Scenario(Scenario::DamagedAndLost),
+    Fault::Scenario(Scenario::DamagedLeader),
+    Fault::Scenario(Scenario::DamageDuringChanges),
+];
+
 /// Each takes a third of a run, so that a seed has at most one of them.
 const LONG_SCENARIOS: &[Scenario] =
     &[Scenario::NoDatabase, Scenario::HungLeader, Scenario::SickLeader, Scenario::OnlyHeartbeats];
@@ -136,6 +155,12 @@ fn draw_kinds(world: &World) -> Vec<Fault> {
     } else {
         world.pick(FAULTS)
     });
+    match world.between(0..10) {
+        _ if world.options.breakage != Breakage::Nothing => {}
+        0..4 => faults.extend(DAMAGE_FAULTS),
+        4 => faults.extend([Fault::NoChecksums; 3]),
+        _ => {}
+    }
     faults
 }
 
@@ -226,6 +251,8 @@ async fn strike(world: &Rc<World>, fault: Fault, target: MachineId, us: u64) {
         Fault::Silence => return conditions::silence(world, target, &others),
         Fault::ClockJump => return conditions::move_clock(world, target),
         Fault::Burst => return,
+        Fault::Damage => return damage_databases(world, target, others),
+        Fault::NoChecksums => return database::strip_checksums(world, target),
         Fault::Isolation => return isolate(world, target, us).await,
         Fault::Scenario(scenario) => return scenarios::play(world, scenario).await,
         Fault::Partition => {
@@ -260,6 +287,18 @@ async fn strike(world: &Rc<World>, fault: Fault, target: MachineId, us: u64) {
         }
     };
     impose(world, sick, effects, us).await;
+}
+
+fn damage_databases(world: &Rc<World>, target: MachineId, others: Vec<MachineId>) {
+    let is_alone = world.one_in(2);
+    let also = others.into_iter().filter(|_| !is_alone && world.one_in(2));
+    let voters = world.properties.borrow().logs.membership().voters();
+    for machine in [target].into_iter().chain(also) {
+        // No call makes a learner read all of its database.
+        if voters.contains(&machine) || world.settings.has_scrub() {
+            world.spawn(database::strike(world.clone(), machine, world.pick(DAMAGES)));
+        }
+    }
 }
 
 /// Mostly short, sometimes long enough for elections and snapshots, and rarely longer than the bound

@@ -9,10 +9,11 @@ use simkernel::{DiskFault, MachineId};
 
 use super::conditions::{impose, isolate, links, others};
 use super::crashes::{self, Crash};
+use super::database::{self, DAMAGES, Damage};
 use super::{Fault, strike};
-use crate::cluster::{DATA, Effect, LinkFault, SNAP, WAL};
+use crate::cluster::{DATA, Effect, LinkFault, SNAP, Stage, WAL};
 use crate::world::World;
-use crate::{MILLISECOND_US, SECOND_US, clients, liveness};
+use crate::{MILLISECOND_US, SECOND_US, clients, liveness, members};
 
 /// A fault of this length violates liveness, unless the cluster gets around it.
 const BEYOND_BOUND_US: u64 = liveness::BOUND_US + 10 * SECOND_US;
@@ -48,6 +49,14 @@ pub enum Scenario {
     /// A follower is killed while it writes, and restarts alone from files that it has not synced.
     /// Then the power fails.
     SecondCrash,
+    /// The databases of all voters but one are damaged at once, each in its own way.
+    TwoDamaged,
+    /// One voter is gone for good, and the database of another one is damaged.
+    DamagedAndLost,
+    /// The database of the leader is damaged just before a follower needs it as a snapshot.
+    DamagedLeader,
+    /// The applier or the committer of a voter meets damage while the membership changes.
+    DamageDuringChanges,
 }
 
 impl Scenario {
@@ -57,8 +66,14 @@ impl Scenario {
         format!("--scenario={}", value.get_name())
     }
 
-    /// Those that test liveness need a healthy majority without the leader.
+    /// Those that test liveness need a healthy majority without the leader, and those that take
+    /// two copies need a third.
     pub(super) fn can_begin(self, world: &World) -> bool {
+        if matches!(self, Scenario::TwoDamaged | Scenario::DamagedAndLost) {
+            return !world.cluster.borrow().nodes.values().any(|node| {
+                node.stage == Stage::Supervised && (node.damage.is_pending || node.is_lost)
+            });
+        }
         if !matches!(self, Scenario::HungLeader | Scenario::SickLeader | Scenario::OnlyHeartbeats) {
             return true;
         }
@@ -90,6 +105,10 @@ pub(super) async fn play(world: &Rc<World>, scenario: Scenario) {
         Scenario::SickLeader => sicken(world, leader).await,
         Scenario::OnlyHeartbeats => only_heartbeats(world, leader, follower).await,
         Scenario::SecondCrash => crash_twice(world, leader, follower).await,
+        Scenario::TwoDamaged => damage_all_but_one(world),
+        Scenario::DamagedAndLost => damage_and_lose(world),
+        Scenario::DamagedLeader => damage_leader(world, leader, follower).await,
+        Scenario::DamageDuringChanges => damage_during_changes(world).await,
     }
 }
 
@@ -216,6 +235,48 @@ async fn crash_twice(world: &Rc<World>, leader: MachineId, follower: MachineId) 
     if world.has_faults() {
         crashes::crash(world, follower, Crash::PowerCut, 0);
     }
+}
+
+fn damage_all_but_one(world: &Rc<World>) {
+    for machine in shuffled_voters(world).into_iter().skip(1) {
+        world.spawn(database::strike(world.clone(), machine, world.pick(DAMAGES)));
+    }
+}
+
+fn damage_and_lose(world: &Rc<World>) {
+    let [lost, damaged, ..] = shuffled_voters(world)[..] else { return };
+    let mut cluster = world.cluster.borrow_mut();
+    if !std::mem::take(&mut cluster.may_lose_voter) {
+        return;
+    }
+    world.headline(format_args!("fault: n{lost} is gone"));
+    let node = cluster.node(lost);
+    node.is_lost = true;
+    node.stage = Stage::Retired;
+    drop(cluster);
+    members::cut_power(world, lost);
+    world.spawn(database::strike(world.clone(), damaged, world.pick(DAMAGES)));
+}
+
+async fn damage_leader(world: &Rc<World>, leader: MachineId, follower: MachineId) {
+    leave_behind(world, leader, follower).await;
+    let damage = world.pick(&[Damage::Bit, Damage::OldRecords, Damage::ZeroedSector]);
+    database::inflict(world, leader, damage, None);
+}
+
+async fn damage_during_changes(world: &Rc<World>) {
+    let us = world.between(3 * SECOND_US..8 * SECOND_US);
+    world.cluster.borrow_mut().hurries_until_us = world.now_us() + us;
+    world.sleep(world.between(0..2 * SECOND_US)).await;
+    let Some(&machine) = shuffled_voters(world).first() else { return };
+    database::inflict(world, machine, world.pick(&[Damage::EveryLeaf, Damage::OldRecords]), None);
+    clients::burst(world, None, 8, 4);
+}
+
+fn shuffled_voters(world: &World) -> Vec<MachineId> {
+    let mut voters = world.properties.borrow().logs.membership().voters();
+    voters.sort_by_cached_key(|_| world.between(0..u64::MAX));
+    voters
 }
 
 /// Afterwards the follower needs old entries, or a snapshot.

@@ -42,6 +42,8 @@ struct Log {
     /// The indexes of all its membership changes.
     changes: Vec<u64>,
     state: HardState,
+    /// The index of its last snapshot.
+    snapshot: u64,
     is_damaged: bool,
 }
 
@@ -110,6 +112,7 @@ impl Logs {
             Record::State(state) => self.set_state(machine, state),
             Record::Snapshot { index, term } => {
                 let log = self.members.entry(machine).or_default();
+                log.snapshot = log.snapshot.max(index);
                 // A leader's snapshot replaces a log that does not lead to it.
                 if index > log.state.commit && log.terms.get(&index) != Some(&term) {
                     log.terms.clear();
@@ -168,6 +171,12 @@ impl Logs {
     pub(crate) fn last_change_but_one(&self, machine: MachineId) -> u64 {
         let changes = self.members.get(&machine).map(|log| log.changes.iter().rev().nth(1));
         changes.flatten().copied().unwrap_or(0)
+    }
+
+    /// Whether the log of a member has all entries after those that another one has committed.
+    pub(crate) fn continues(&self, machine: MachineId, other: MachineId) -> bool {
+        let snapshot = self.members.get(&machine).map_or(0, |log| log.snapshot);
+        self.members.get(&other).is_some_and(|log| log.state.commit >= snapshot.max(1))
     }
 
     /// Checks that a majority had synced a committed entry by this time. The leader may not have

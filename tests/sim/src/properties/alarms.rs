@@ -1,5 +1,5 @@
 //! No alarm without a cause. NOSPACE needs a member whose database has been near the quota. CORRUPT
-//! has no cause, because no fault changes a record.
+//! has no cause, because no fault changes a record together with its checksum.
 
 use std::collections::BTreeSet;
 use std::path::Path;

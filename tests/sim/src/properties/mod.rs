@@ -1,6 +1,6 @@
 //! The properties that are checked against the model, one per file. `logs` checks those of raft,
-//! `members` the exits and log lines, `operator` the quorum, and `liveness`, `promptness` and `healing`
-//! the progress.
+//! `members` the exits and log lines, `operator` the quorum, and `liveness`, `promptness`, `repairs` and
+//! `healing` the progress.
 //!
 //! An observation waits until an entry is committed that was first synced after it. Then the model
 //! executes the entries from before the observation, and the observation is checked. So each check
@@ -53,6 +53,8 @@ pub(crate) enum Observation {
         machine: MachineId,
         disk: MemDisk,
         revision_min: i64,
+        /// A fault has damaged this very file.
+        may_be_damaged: bool,
     },
     /// A member campaigns with these voters and learners, and must know the change at `known`.
     Campaign {
@@ -182,8 +184,8 @@ impl Properties {
             }
             Observation::WatchIsComplete(number) => deliveries[&number].check_complete(model),
             Observation::Hash(machine, hash) => self.hashes.check(machine, &hash, model),
-            Observation::Store { machine, disk, revision_min } => {
-                stores::check(machine, disk, revision_min, model)
+            Observation::Store { machine, disk, revision_min, may_be_damaged } => {
+                stores::check(machine, disk, revision_min, may_be_damaged, model)
             }
             Observation::Campaign { machine, members, known } => {
                 if self.logs.memberships_from(known).any(|recent| recent.ids() == members) {

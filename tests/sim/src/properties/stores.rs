@@ -24,11 +24,12 @@ use crate::violation::{Checked, Violation};
 /// The keys and values of a bucket.
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Checks the copy of a member's disk.
+/// Checks the copy of a member's disk. A damaged file may fail to be read, but has no wrong record.
 pub(super) fn check(
     machine: MachineId,
     disk: MemDisk,
     revision_min: i64,
+    may_be_damaged: bool,
     model: &Model,
 ) -> Checked {
     if disk.inode(Path::new(DATABASE)).is_err() {
@@ -37,6 +38,9 @@ pub(super) fn check(
     let opened = Backend::open(Arc::new(disk), Path::new(DATABASE), backend::Options::default());
     let difference =
         opened.and_then(|(backend, ..)| difference(&backend.view(), revision_min, model));
+    if may_be_damaged && difference.as_ref().is_err_and(backend::Error::is_damage) {
+        return Ok(());
+    }
     match difference.unwrap_or_else(|error| Some(format!("cannot be read: {error}"))) {
         Some(what) => Err(Violation::new("records", format!("the database of n{machine} {what}"))),
         None => Ok(()),

@@ -18,7 +18,7 @@ use api::Error;
 use platform::{Rng, SeededRng};
 use raftpb::MemberId;
 
-pub(crate) use self::requests::{delete, put, range};
+pub(crate) use self::requests::{delete, put, range, read_between_puts};
 pub(crate) use self::watches::Watcher;
 use crate::CLIENTS_TO_US;
 use crate::calls::{Call, Login, ROOT, Reply, Request, Response};

@@ -42,6 +42,13 @@ pub(crate) fn delete(key: Bytes, range_end: Bytes, prev_kv: bool) -> Op {
     Op::RequestDeleteRange(pb::DeleteRangeRequest { key, range_end, prev_kv })
 }
 
+/// A transaction that reads all shared keys between two puts.
+pub(crate) fn read_between_puts(context: &mut Context<'_>) -> Op {
+    let [first, last] = [0, 1].map(|number| put(key(number), value(context, 0), 0));
+    let ops = vec![first, Op::RequestRange(range(KEYS_BEGIN, KEYS_END)), last];
+    txn(compare(KEYS_END, CompareResult::Equal, TargetUnion::Version(0)), ops, Vec::new())
+}
+
 /// Compares the property of a key that `operand` names.
 pub(super) fn compare(key: Bytes, result: CompareResult, operand: TargetUnion) -> pb::Compare {
     let target = match operand {
