@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use failpoint::failpoint;
 
-use crate::coverage::Position;
 use crate::defragment::Copy;
 use crate::error::Error;
+use crate::key::Key;
 use crate::shared::Shared;
 use crate::store::Store;
 use crate::walk::{FreePages, PageCheck};
@@ -22,12 +22,20 @@ pub struct Committer {
     /// The copy of a running defragmentation, or the error that has ended it during a commit.
     pub(crate) copy: Option<Result<Copy, Error>>,
     /// How far [`Committer::cover_step`] has come.
-    pub(crate) covered: Position,
+    pub(crate) covered: CoverPosition,
+}
+
+/// The place at which [`Committer::cover_step`] continues.
+#[derive(Debug, Default)]
+pub(crate) struct CoverPosition {
+    /// An index in the entries of the root bucket.
+    pub(crate) bucket: usize,
+    pub(crate) from: Option<Key>,
 }
 
 impl Committer {
     pub(crate) fn new(shared: Arc<Shared>, store: Store) -> Committer {
-        Committer { shared, store, copy: None, covered: Position::default() }
+        Committer { shared, store, copy: None, covered: CoverPosition::default() }
     }
 
     /// The check of the pages, if the open has deferred it and its result is still missing.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use marks::{Limit, mark};
 
-use crate::committer::Committer;
+use crate::committer::{Committer, CoverPosition};
 use crate::cow::{BucketChanges, Change};
 use crate::error::{Damage, Error};
 use crate::key::Key;
@@ -30,14 +30,6 @@ pub enum CoverStep {
     /// Nothing was done, because the file would grow too much, or a defragmentation is running.
     Waits,
     Finished,
-}
-
-/// The place at which the next step continues.
-#[derive(Debug, Default)]
-pub(crate) struct Position {
-    /// An index in the entries of the root bucket.
-    bucket: usize,
-    from: Option<Key>,
 }
 
 impl Committer {
@@ -95,7 +87,7 @@ impl Committer {
 type Record = (Key, Vec<u8>);
 
 /// Returns a record of each of the next leaves that has an uncovered page on its path.
-fn find_uncovered(tree: &Tree, at: &Position) -> Result<(Vec<Record>, Position), Damage> {
+fn find_uncovered(tree: &Tree, at: &CoverPosition) -> Result<(Vec<Record>, CoverPosition), Damage> {
     let (root, _) = tree.entries[at.bucket].bucket(tree.meta.root)?;
     let mut cursor = tree.cursor(Some(&root), at.from.as_ref().map_or(&[], Key::as_ref))?;
     let mut records = Vec::new();
@@ -105,7 +97,7 @@ fn find_uncovered(tree: &Tree, at: &Position) -> Result<(Vec<Record>, Position),
         if std::mem::replace(&mut leaf, cursor.leaf()) != cursor.leaf() {
             if bytes >= STEP_BYTES.size() {
                 let from = Some(Key::new(element.key));
-                return Ok((records, Position { bucket: at.bucket, from }));
+                return Ok((records, CoverPosition { bucket: at.bucket, from }));
             }
             if !cursor.is_covered() {
                 records.push((Key::new(element.key), element.value.to_vec()));
@@ -114,5 +106,5 @@ fn find_uncovered(tree: &Tree, at: &Position) -> Result<(Vec<Record>, Position),
         bytes += element.key.len() + element.value.len();
         cursor.advance()?;
     }
-    Ok((records, Position { bucket: at.bucket + 1, from: None }))
+    Ok((records, CoverPosition { bucket: at.bucket + 1, from: None }))
 }

@@ -80,6 +80,7 @@ mod prober;
 mod raft_intake;
 mod read_buffer;
 mod repair;
+mod repair_port;
 mod request;
 mod resolver;
 mod response;
@@ -102,7 +103,8 @@ pub use config::{ClusterId, Config, Limits, Timeouts};
 pub use error::Error;
 pub use peer_client::{PeerClient, Versions};
 pub use probe::Probe;
-pub use repair::{RepairInbox, RepairPort, Transfer};
+pub use repair::{RepairInbox, Transfer};
+pub use repair_port::RepairPort;
 pub use slow_transfer::logging_slow_transfer;
 pub use stats::{StatsView, TransfersView};
 pub use traits::{

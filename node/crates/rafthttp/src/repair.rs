@@ -6,7 +6,6 @@
 //!
 //! The path is not that of raft's snapshots: a member that runs must not step such a transfer.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,33 +14,18 @@ use bytes::Bytes;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
-use tls::Serving;
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::config::{ClusterId, Timeouts};
-use crate::listener::serve_single_requests;
-use crate::request::{next_piece, number_in};
+use crate::request::next_piece;
 use crate::response::{Answer, empty, text, with_cluster_id};
-use crate::version::header;
 
 pub(crate) const DATABASE_PATH: &str = "/quorate/repair/database";
-
-/// Further URLs that peers announce are ignored.
-const ANNOUNCED_URLS_MAX: usize = 32;
 
 /// Accepts the database that this member has requested. Cheap to clone.
 #[derive(Clone)]
 pub struct RepairInbox(Arc<Shared>);
-
-/// Serves the peer port until it is dropped. It closes a connection at any other request than a
-/// database, as a member does that has not started yet.
-pub struct RepairPort {
-    inbox: RepairInbox,
-    announced: Arc<Mutex<BTreeSet<String>>>,
-    _listeners: JoinSet<()>,
-}
 
 struct Shared {
     cluster_id: ClusterId,
@@ -56,32 +40,6 @@ pub struct Transfer {
     first: Option<Bytes>,
     stall: Duration,
     complete: Option<oneshot::Sender<()>>,
-}
-
-impl RepairPort {
-    /// Starts to serve in the current runtime.
-    pub fn open(cluster_id: ClusterId, timeouts: Timeouts, listeners: Vec<Serving>) -> RepairPort {
-        let inbox = RepairInbox::new(cluster_id, timeouts.clone());
-        let announced: Arc<Mutex<BTreeSet<String>>> = Arc::default();
-        let mut tasks = JoinSet::new();
-        for listener in listeners {
-            let inbox = inbox.clone();
-            let announced = announced.clone();
-            let respond = move |request| answer(inbox.clone(), announced.clone(), request);
-            tasks.spawn(serve_single_requests(listener, timeouts.clone(), respond));
-        }
-        RepairPort { inbox, announced, _listeners: tasks }
-    }
-
-    /// The inbox of this port.
-    pub fn inbox(&self) -> RepairInbox {
-        self.inbox.clone()
-    }
-
-    /// The peer URLs of the members of this cluster that have dialled this port.
-    pub fn announced_urls(&self) -> Vec<String> {
-        self.announced.lock().iter().cloned().collect()
-    }
 }
 
 impl RepairInbox {
@@ -112,27 +70,6 @@ impl Transfer {
         }
         Ok(piece)
     }
-}
-
-/// An error closes the connection without a response.
-async fn answer(
-    inbox: RepairInbox,
-    announced: Arc<Mutex<BTreeSet<String>>>,
-    request: Request<Incoming>,
-) -> io::Result<Answer> {
-    if request.uri().path() == DATABASE_PATH {
-        return receive(&inbox, request).await;
-    }
-    let headers = request.headers();
-    if number_in(headers, header::CLUSTER_ID) == Some(inbox.0.cluster_id.0)
-        && let Some(Ok(urls)) = headers.get(header::PEER_URLS).map(|urls| urls.to_str())
-    {
-        let mut announced = announced.lock();
-        let room = ANNOUNCED_URLS_MAX.saturating_sub(announced.len());
-        announced
-            .extend(urls.split(',').filter(|url| !url.is_empty()).take(room).map(str::to_owned));
-    }
-    Err(io::ErrorKind::ConnectionRefused.into())
 }
 
 /// Passes the body to the caller of [`RepairInbox::expect`], if it has the token.

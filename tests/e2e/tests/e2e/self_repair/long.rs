@@ -85,7 +85,8 @@ fn no_flipped_bit_changes_an_answer() {
     let file = std::fs::File::options().read(true).write(true).open(member.database());
     let file = file.expect("the database");
     let mut rng = Rng::new(1);
-    let (mut wrong, mut refused) = (0, 0);
+    let mut wrong = 0;
+    let mut refused = 0;
     for _ in 0..flips {
         let offset = rng.below(bytes);
         let mut byte = [0];

@@ -33,7 +33,8 @@ fn the_pages_of_etcd_get_checksums_and_raise_no_finding() {
     for stop in [Member::kill, |member: &mut Member| _ = member.terminate()] {
         stop(member);
         check_file(member);
-        (member.kind, member.flags) = (Kind::Etcd, flags.clone());
+        member.kind = Kind::Etcd;
+        member.flags.clone_from(&flags);
         member.start();
         // These overwrite the keys of the turn before, so that the compaction frees their pages.
         put_megabytes(member, 2);
