@@ -63,8 +63,7 @@ fn overview() -> String {
         "Quorate is a {ABOUT}.
 
 Usage: quorate [FLAGS]          Run a member, with etcd's flags and variables
-       quorate COMMAND [FLAGS]
-       quorate --version
+       quorate COMMAND [FLAGS]  Run a command; quorate --version shows versions
 
 Commands:
 {commands}"

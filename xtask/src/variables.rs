@@ -32,6 +32,7 @@ const GROUPS: &[(&str, &[(&str, &str)])] = &[
         ("QUORATE_PROCEDURE_STEPS", "the number of procedures in each walk with versions of etcd (6)"),
         ("QUORATE_HISTORY_S", "the seconds of a history under kills (60)"),
         ("QUORATE_REPAIR_MB", "the size of the database in the suite `self-repair`"),
+        ("QUORATE_FLIPS", "the number of flipped bits in the suite `self-repair`"),
         ("QUORATE_MIGRATION_MB", "the data in the suites `migration` and `operator-migration` (1000)"),
     ]),
     ("Walks through memberships", &[
