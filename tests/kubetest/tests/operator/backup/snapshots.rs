@@ -147,15 +147,17 @@ fn damaged_foreign_and_lost_snapshots_are_rejected() {
         changed
     };
     let sealed = |database: &[u8]| [database, &Sha256::digest(database)[..]].concat();
+    let without_checksums = replaced(database, "qck1", "\0\0\0\0");
     for (bytes, expected) in [
         (packed[..packed.len() - 4].to_vec(), "cannot unpack"),
         (database.to_vec(), "truncated or not a snapshot"),
         (Vec::new(), "truncated or not a snapshot"),
         (replaced(&plain, "a value", "b"), "does not match the checksum"),
+        (sealed(&replaced(database, "a value", "b")), "is damaged in 1 of its pages"),
         (sealed(&[7; 16384]), "not a valid database"),
         (sealed(&database[..8192]), "not a valid database"),
-        (sealed(&replaced(database, "3.7.0", "3.9.0")), "storage version 3.9.0"),
-        (sealed(&replaced(database, "3.7.0", "3.4.0")), "storage version 3.4.0"),
+        (sealed(&replaced(&without_checksums, "3.7.0", "3.9.0")), "storage version 3.9.0"),
+        (sealed(&replaced(&without_checksums, "3.7.0", "3.4.0")), "storage version 3.4.0"),
     ] {
         tool.assert_rejected(&stored(&tool, &bytes), &[], expected);
     }
