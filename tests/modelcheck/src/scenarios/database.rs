@@ -32,6 +32,8 @@ pub(super) struct Database {
     pub applied: AtomicU64,
     /// The requests of clients that have no response yet.
     pub requests: AtomicUsize,
+    /// Those of them that request an automatic defragmentation.
+    pub automatic_requests: AtomicUsize,
     /// The applier ends its wait for room, and a request may fail.
     pub is_stopping: AtomicBool,
     control: Arc<Control>,
@@ -79,6 +81,7 @@ impl Database {
             options,
             applied: AtomicU64::new(0),
             requests: AtomicUsize::new(0),
+            automatic_requests: AtomicUsize::new(0),
             is_stopping: AtomicBool::new(false),
             control: Arc::default(),
         });
@@ -111,7 +114,10 @@ impl Database {
     pub(super) fn request_defragmentation(self: &Arc<Self>) {
         self.request(|database| {
             let cause = if either() { Cause::Requested } else { Cause::Automatic };
+            let automatic = usize::from(cause == Cause::Automatic);
+            database.automatic_requests.fetch_add(automatic, Ordering::SeqCst);
             let result = block_on(database.control.defragment(cause));
+            database.automatic_requests.fetch_sub(automatic, Ordering::SeqCst);
             // An automatic one may gain nothing, or give way to another.
             cause == Cause::Automatic || matches!(result, Ok(Ok(_)))
         });

@@ -36,8 +36,16 @@ pub fn a_request_waits_for_no_timeout() {
     let (database, applier) = Database::start(random_options());
     let applying = apply(applier, choose(4) as u64);
     make_requests(&database);
-    maybe_time_out();
+    let does_time_pass = maybe_time_out();
     settle();
+    if does_time_pass {
+        // An automatic defragmentation pauses after a step that has taken time. No client may wait for that.
+        let requests = database.requests.load(Ordering::SeqCst);
+        let automatic = database.automatic_requests.load(Ordering::SeqCst);
+        assert_eq!(requests, automatic, "a request of a client has no response");
+        advance(INTERVAL);
+        settle();
+    }
     assert_eq!(database.requests.load(Ordering::SeqCst), 0, "a request has no response");
     stop(database, applying);
 }
@@ -134,11 +142,13 @@ fn make_requests(database: &Arc<Database>) {
     }
 }
 
-/// With some seeds, the current waits time out at a random step.
-fn maybe_time_out() {
-    if choose(3) == 0 {
+/// With some seeds, the current waits time out at a random step. Returns whether they do.
+fn maybe_time_out() -> bool {
+    let does_time_pass = choose(3) == 0;
+    if does_time_pass {
         spawn("clock", || advance(INTERVAL));
     }
+    does_time_pass
 }
 
 fn stop(database: Arc<Database>, applying: JoinHandle<Applier>) {
