@@ -54,6 +54,9 @@ pub(crate) struct ChangeOptions {
     pub promote_when_ready: bool,
     /// For `Status`: test the disks first.
     pub tests_disks: bool,
+    /// For `Status`: add the member's findings to etcd's errors. Other callers must not get them,
+    /// because kubeadm and RKE2 count a member with any error as failed, although it may serve.
+    pub wants_findings: bool,
 }
 
 impl Context {

@@ -46,7 +46,9 @@ pub(crate) async fn status(
         errors.push(api::Error::NoLeader.to_string());
     }
     errors.extend(state.alarms.get(0).iter().map(alarm_text));
-    errors.extend(own_errors.iter().map(ToString::to_string));
+    if options.wants_findings {
+        errors.extend(own_errors.iter().map(ToString::to_string));
+    }
     Ok(pb::StatusResponse {
         header: Some(context.header(state.mvcc.revision())),
         version: ANNOUNCED_VERSION.to_owned(),

@@ -33,6 +33,8 @@ pub(crate) struct Metadata {
     has_token_field: bool,
     /// A gateway marks the calls that it forwards, and its certificate is not that of their user.
     is_forwarded: bool,
+    /// `user-agent` is that of the crate `client`, so the caller is one of Quorate's programs.
+    is_quorate: bool,
     /// The fields that few calls have.
     rare: Option<Box<HeaderMap>>,
 }
@@ -65,6 +67,7 @@ impl Metadata {
             }
             b"authorization" if self.token.is_none() => self.token = header(),
             b"grpcgateway-accept" => self.is_forwarded = true,
+            b"user-agent" => self.is_quorate = value.starts_with(b"quorate/"),
             b"traceparent" | b"tracestate" if telemetry::trace::is_on() => self.keep(name, value),
             _ if name == DIGEST.as_bytes() || name == PROMOTE.as_bytes() => self.keep(name, value),
             _ if name == TEST_DISKS_METADATA.as_bytes() => self.keep(name, value),
@@ -111,9 +114,11 @@ impl Metadata {
     /// The condition is invalid. The call must not be executed without it.
     pub(crate) fn change_options(&self) -> Result<ChangeOptions, Status> {
         let headers = self.rare();
+        let tests_disks = headers.get(TEST_DISKS_METADATA).is_some_and(|value| value == "true");
         Ok(ChangeOptions {
             expected: expected(headers)?,
-            tests_disks: headers.get(TEST_DISKS_METADATA).is_some_and(|value| value == "true"),
+            tests_disks,
+            wants_findings: tests_disks || self.is_quorate,
             promote_when_ready: headers.get(PROMOTE).is_some_and(|value| value == "true"),
         })
     }

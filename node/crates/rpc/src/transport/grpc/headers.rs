@@ -98,7 +98,7 @@ impl Head {
                 b":method" => method = value,
                 b":path" => path = value,
                 b":authority" => authorities += 1,
-                b":scheme" | b"te" | b"user-agent" => {}
+                b":scheme" | b"te" => {}
                 b"host" => hosts += 1,
                 b"connection" => has_connection = true,
                 b"content-type" => match content_subtype(value) {
