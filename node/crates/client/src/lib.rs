@@ -409,6 +409,7 @@ impl Exchange {
 fn template(endpoint: &str) -> Result<Request<()>, Error> {
     const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
     const TRAILERS: HeaderValue = HeaderValue::from_static("trailers");
+    // A member adds its findings to the errors of `Status` for an agent with this prefix.
     const AGENT: HeaderValue =
         HeaderValue::from_static(concat!("quorate/", env!("CARGO_PKG_VERSION")));
     Request::builder()

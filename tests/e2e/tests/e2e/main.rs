@@ -50,6 +50,7 @@ mod size;
 mod slow_disk;
 mod spans;
 mod start;
+mod status_errors;
 mod swap;
 mod tls;
 mod tokens;

@@ -144,9 +144,8 @@ fn a_member_whose_disk_hangs_sends_its_clients_away_and_returns() {
     // What a client with only this endpoint keeps.
     assert_eq!(count(sick, "before", true).expect("a serializable read"), 1);
     eventually("a renewal", TIMEOUT, || renew(sick, lease).map_err(|error| error.to_string()));
-    let status = sick.etcdctl().json(&["endpoint", "status"]);
-    let error = status[0]["Status"]["errors"][0].as_str().unwrap_or_default();
-    assert!(error.starts_with("DiskHangs: ") && error.contains("replace the disk"), "{status}");
+    let error = crate::status_errors::errors(sick, &[]).concat();
+    assert!(error.starts_with("DiskHangs: ") && error.contains("replace the disk"), "{error}");
 
     delays[1].set(Duration::ZERO);
     wait_for_metric(sick, "quorate_withdrawn", 0.0);

@@ -119,7 +119,7 @@ fn a_disk_that_hangs_during_a_defragmentation_is_reported() {
     let defragmented = etcdctl.run(&["defrag", "--command-timeout=1s"]);
     assert!(!defragmented.status.success());
     eventually("the report", Duration::from_secs(30), || {
-        let status = etcdctl.ok(&["endpoint", "status"]);
+        let status = crate::status_errors::errors(&cluster.members[0], &[]).concat();
         let is_reported = status.contains("its disk does not answer");
         is_reported.then_some(()).ok_or(status)
     });
