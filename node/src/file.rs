@@ -427,4 +427,18 @@ mod tests {
         assert!(all.contains("--proxy has no effect"), "{all}");
         assert!(config.rpc.has_profiles);
     }
+
+    #[test]
+    fn a_nonblocking_output_of_rke2_is_the_output_that_it_names() {
+        for (text, output, is_warned) in [
+            ("log-outputs:\n- nonblock:stderr", "stderr", false),
+            ("log-outputs: ['nonblock:stdout?timeout=5ms']", "stdout", true),
+            ("log-outputs: ['nonblock:/etcd.log']", "/etcd.log", false),
+        ] {
+            let (given, mut warnings) = read(text);
+            let config = crate::config::build(&given, &mut warnings).expect(text);
+            assert_eq!(config.log.outputs, [output]);
+            assert_eq!(warnings.concat().contains("--log-outputs"), is_warned, "{warnings:?}");
+        }
+    }
 }

@@ -28,6 +28,7 @@ pub(super) fn settings(given: &Given, warn: &mut Vec<String>) -> Result<Log> {
     ensure!(logger == "zap", "invalid value {logger:?} for flag --logger: expected zap");
     let mut outputs: Vec<String> = Vec::new();
     for output in given.list("log-outputs") {
+        let output = without_nonblock(output, warn);
         let mut forms = ["file://localhost/", "file:///", "file:/"].into_iter();
         let path = forms.find_map(|form| Some(format!("/{}", output.strip_prefix(form)?)));
         let output = path.unwrap_or(output);
@@ -56,6 +57,19 @@ pub(super) fn settings(given: &Given, warn: &mut Vec<String>) -> Result<Log> {
         );
     }
     Ok(Log { level, json: format != "console", outputs, rotation })
+}
+
+/// RKE2 sets `nonblock:stderr`, with which its build of etcd drops the lines that an output does not
+/// take. Every output does that here, so the prefix has no effect, and must not become a file's name.
+fn without_nonblock(output: String, warn: &mut Vec<String>) -> String {
+    let Some(rest) = output.strip_prefix("nonblock:") else {
+        return output;
+    };
+    let Some((name, parameters)) = rest.split_once('?') else {
+        return rest.to_owned();
+    };
+    warn.push(format!("--log-outputs={output}: the parameters {parameters} have no effect"));
+    name.to_owned()
 }
 
 /// `--enable-log-rotation` and `--log-rotation-config-json`
