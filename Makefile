@@ -32,7 +32,8 @@
 #                 QUORATE_SIGNING_KEY=FINGERPRINT signs the checksums with GnuPG
 #   make pgo      a profile of the member under load; with QUORATE_PGO=FILE, images and releases are optimised by it
 #   make image-etcd
-#                 the image with etcd's conventions, at target/images; needs the tools of `make release`
+#                 the images with etcd's conventions, without and with a shell, at target/images; needs the tools of
+#                 `make release`
 #   make test-release
 #                 checks the files in target/dist, the packages under systemd in containers; needs Debian and root;
 #                 ARCHITECTURES=amd64 if only that was built; ARGS selects tests by parts of their names
@@ -154,7 +155,7 @@ images: need-rust
 	@cargo xtask images
 
 image-etcd: need-rust need-go
-	@cargo xtask images etcd
+	@cargo xtask images etcd etcd-shell
 
 pgo: need-rust need-go
 	@cargo xtask pgo

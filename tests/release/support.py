@@ -32,10 +32,11 @@ def released(pattern: str) -> Path:
     return found[0]
 
 
-def image() -> tuple[Path, str]:
-    """The layout of the image with etcd's conventions, and the digest of its manifest."""
+def image(name: str = "etcd") -> tuple[Path, str]:
+    """The layout of an image with etcd's conventions, and the digest of its manifest."""
     version = released("*_amd64.deb").name.split("_")[1].replace("~", "-")
-    layouts = (WORKSPACE / "target/images").glob(f"etcd-*-quorate.{version}/index.json")
+    pattern = f"{name}-[0-9]*-quorate.{version}/index.json"
+    layouts = (WORKSPACE / "target/images").glob(pattern)
     index = max(layouts, key=lambda file: file.stat().st_mtime)
     digest = json.loads(index.read_text())["manifests"][0]["digest"]
     return index.parent, digest.removeprefix("sha256:")

@@ -16,7 +16,7 @@
 //! compared. With `--twice`, the programs are also built again in a clone in another directory and
 //! compared.
 //!
-//! The image `etcd` has etcd's conventions instead; see [`etcd`].
+//! The images `etcd` and `etcd-shell` have etcd's conventions instead; see [`etcd`].
 //! Two images are for the test cluster: `pause` for its sandboxes, and `old-etcd` as the source of a migration.
 
 mod etcd;
@@ -115,7 +115,7 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     chosen.retain(|argument| argument != "--twice" && argument != "--quick");
     let chosen = chosen.as_slice();
     let names = PROGRAM_IMAGES.iter().map(|image| image.name);
-    let names = names.chain([etcd::NAME]);
+    let names = names.chain(etcd::NAMES);
     let known: Vec<&str> = names.chain(NODE_IMAGES.iter().copied()).collect();
     if let Some(unknown) = chosen.iter().find(|name| !known.contains(&name.as_str())) {
         return Err(format!("unknown image {unknown:?}, expected {}", known.join(", ")));
@@ -131,7 +131,7 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     for name in wanted {
         let image = match PROGRAM_IMAGES.iter().find(|image| image.name == name) {
             Some(image) => program_image(image, profile, twice)?,
-            None if name == etcd::NAME => etcd::image(profile)?,
+            None if etcd::NAMES.contains(&name) => etcd::image(name, profile)?,
             None => node_image(name)?,
         };
         let tag = image.config.reference.rsplit(':').next().unwrap_or("none");

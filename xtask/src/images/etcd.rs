@@ -1,7 +1,9 @@
 //! The image with the conventions of etcd's: `etcd`, `etcdctl` and `etcdutl` in `/usr/local/bin`, a
 //! command and no entry point, the user root, and a tag that kubeadm reads as a version of etcd.
 //!
-//! Its programs are those of `make release`.
+//! Its programs are those of `make release`. The image `etcd-shell` adds a shell, for k0smotron.
+
+use std::path::Path;
 
 use serde_json::{Value, json};
 
@@ -11,11 +13,16 @@ use crate::release::programs;
 use crate::release::toolchain::Architecture;
 use crate::{Result, git, release};
 
-/// kubeadm appends this name to the repository.
-pub(super) const NAME: &str = "etcd";
+/// kubeadm appends the first name to the repository.
+pub(super) const NAMES: [&str; 2] = ["etcd", WITH_SHELL];
 
-/// Builds the programs with this cargo profile, and returns their image.
-pub(super) fn image(profile: &str) -> Result<Image> {
+const WITH_SHELL: &str = "etcd-shell";
+
+/// The programs that k0smotron's scripts call. They are copied from this machine, like the libraries.
+const SHELL_PROGRAMS: [&str; 5] = ["bin/bash", "bin/awk", "bin/cat", "bin/grep", "bin/touch"];
+
+/// Builds the programs with this cargo profile, and returns the image that has one of [`NAMES`].
+pub(super) fn image(name: &str, profile: &str) -> Result<Image> {
     let architecture = architecture()?;
     let programs = programs::build(Architecture::named(architecture)?, profile)?;
     let mut layer = Tree::default();
@@ -33,15 +40,26 @@ pub(super) fn image(profile: &str) -> Result<Image> {
         layer.directory(folder, mode, 0);
     }
     let tag = tag(&programs::etcd_version()?, &release::version());
-    let needed = [libraries(&programs.executables[0])?, libraries(&programs.executables[1])?];
-    let base = base_layer(needed.concat())?;
+    let mut needed = libraries(&programs.executables[0])?;
+    needed.extend(libraries(&programs.executables[1])?);
+    let mut layers = vec![layer];
+    if name == WITH_SHELL {
+        let mut shell = Tree::default();
+        for path in SHELL_PROGRAMS {
+            let program = Path::new("/").join(path);
+            needed.extend(libraries(&program)?);
+            shell.file(path, 0o755, read(&program)?);
+        }
+        layers.push(shell);
+    }
+    layers.insert(0, base_layer(needed)?);
     Ok(Image {
         config: Config {
-            reference: format!("{REGISTRY}/{NAME}:{tag}"),
+            reference: format!("{REGISTRY}/{name}:{tag}"),
             architecture,
             run: runtime_config(&tag, git::commit().as_deref()),
         },
-        layers: vec![base, layer],
+        layers,
         programs: programs.boms,
     })
 }
