@@ -15,7 +15,7 @@ fail() {
 [ -f "$target/dist/SHA256SUMS" ] || fail "$target/dist has no release; run make release"
 [ "$(id -u) $(uname -m)" = "0 x86_64" ] || fail "the containers need root on an amd64 machine"
 for need in mmdebstrap:mmdebstrap qemu-aarch64:qemu-user rpmbuild:rpm ip:iproute2 python3:python3 \
-    gpg:gpg gpg-agent:gpg-agent gpgv:gpgv jq:jq; do
+    gpg:gpg gpg-agent:gpg-agent gpgv:gpgv jq:jq curl:curl openssl:openssl; do
     command -v "${need%:*}" >/dev/null || fail "${need%:*} is not on PATH; install it: apt-get install ${need#*:}"
 done
 
@@ -36,12 +36,13 @@ if [ ! -d "$debian" ]; then
     mv "$debian.unfinished" "$debian"
 fi
 
-# The image of the same programs, so nothing is compiled.
+# The images of the same programs, so nothing is compiled, and etcd to compare them with.
 profile=(--quick)
 if [ "$target/x86_64-unknown-linux-gnu/release/released/quorate" -nt "$target/x86_64-unknown-linux-gnu/quick/released/quorate" ]; then
     profile=()
 fi
-QUORATE_PGO=${QUORATE_PGO:-$(find "$target/dist" -name '*.profdata')} cargo xtask images "${profile[@]}" etcd
+QUORATE_PGO=${QUORATE_PGO:-$(find "$target/dist" -name '*.profdata')} cargo xtask images "${profile[@]}" etcd etcd-shell
+cargo xtask tools etcd
 
 work=$(mktemp -d)
 cgroup=$(findmnt --types cgroup2 --first-only --noheadings --output TARGET) || fail "systemd needs cgroup v2"

@@ -48,7 +48,7 @@ const STEPS: &[Step] = &[
     step("bench-operator", 3, "make bench-operator ARGS='--quick --only outages'"),
     // These two test what is around the programs, so they save the time of further optimised builds.
     step("kubernetes", 18, "make kube-scenarios IMAGES=--quick"),
-    step("packages", 10, "make release ARGS='--quick amd64' && make test-release ARCHITECTURES=amd64"),
+    step("packages", 14, "make release ARGS='--quick amd64' && make test-release ARCHITECTURES=amd64"),
 ];
 
 /// The variables of `make` that would reach the steps, and change what they run.
