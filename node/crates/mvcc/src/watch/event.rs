@@ -87,6 +87,20 @@ impl Event {
         })
     }
 
+    /// An event that another member has sent, with the previous pair that it has.
+    pub(super) fn received(event: &mvccpb::Event, budget: &Arc<Budget>) -> Arc<Self> {
+        let encoded = record::encode(&event.kv.clone().unwrap_or_default());
+        // Decoded again, so that it does not keep the whole message in memory.
+        let kv = prost::Message::decode(encoded.clone()).unwrap_or_default();
+        let tombstone = event.r#type() == mvccpb::event::EventType::Delete;
+        let received = Self::new(Change { kv, tombstone, encoded, replaced: None }, budget);
+        let prior = event.prev_kv.as_ref();
+        let prior = prior
+            .map(|kv| received.prior_of(Revision::new(kv.mod_revision, 0), record::encode(kv)));
+        received.prior.get_or_init(|| prior);
+        received
+    }
+
     /// Its size in a response. It reads the previous pair; an error is left to the encoding.
     pub(super) fn encoded_bytes(&self, store: &dyn PriorRecords, prev_kv: bool) -> usize {
         let parts = self.parts(store, prev_kv).unwrap_or_default();
@@ -111,15 +125,20 @@ impl Event {
         if let Some(prior) = self.prior.get() {
             return Ok(prior.as_ref());
         }
+        let prior = store.replaced_record(&self.change)?;
+        let prior = prior.map(|(at, record)| self.prior_of(at, record));
+        Ok(self.prior.get_or_init(|| prior).as_ref())
+    }
+
+    fn prior_of(&self, at: Revision, record: Bytes) -> Prior {
         let change = &self.change;
-        let prior = store.replaced_record(change)?.map(|(at, record)| Prior {
+        Prior {
             at,
             before_kv: wire::before_kv(change.tombstone, change.encoded.len(), Some(record.len())),
             before_record: wire::before_prior(record.len()),
             _charge: self.charge.budget().charge(record.len()),
             record,
-        });
-        Ok(self.prior.get_or_init(|| prior).as_ref())
+        }
     }
 
     fn is_creation(&self) -> bool {

@@ -135,7 +135,9 @@ pub(super) struct Watcher {
     pub(super) watched: Watched,
     pub(super) filter: Filter,
     pub(super) start: i64,
-    prev_kv: bool,
+    /// The last revision that another member has reported for it, see `supply.rs`; 0 if there is none.
+    pub(super) supplied: i64,
+    pub(super) prev_kv: bool,
     fragment: bool,
     pub(super) progress_notify: bool,
     /// Whether it got no event since the last progress tick.
@@ -153,8 +155,8 @@ pub(super) struct Filter {
     /// Changes below this revision are skipped: they are before the start revision, or were already
     /// sent.
     pub(super) min_revision: i64,
-    no_put: bool,
-    no_delete: bool,
+    pub(super) no_put: bool,
+    pub(super) no_delete: bool,
 }
 
 impl Filter {
@@ -352,7 +354,13 @@ impl WatchHub {
         }
     }
 
-    pub(super) fn create(&self, stream: StreamKey, request: &pb::WatchCreateRequest) -> bool {
+    /// `permitted_at` is the revision of another member that has checked the permission.
+    pub(super) fn create(
+        &self,
+        stream: StreamKey,
+        request: &pb::WatchCreateRequest,
+        permitted_at: Option<i64>,
+    ) -> bool {
         self.with(|hub, wakes| {
             let refusal = match (
                 Watched::from_request(&request.key, &request.range_end),
@@ -361,11 +369,12 @@ impl WatchHub {
                 (_, ..0) => Refusal::NegativeStart,
                 (None, _) => Refusal::EmptyRange,
                 (Some(watched), _) => {
-                    if hub.streams.get(&stream).is_some_and(|own| !own.permits(&watched)) {
+                    let own = hub.streams.get(&stream).filter(|_| permitted_at.is_none());
+                    if own.is_some_and(|own| !own.permits(&watched)) {
                         hub.refuse(stream, &Refusal::Other(&denial()), wakes);
                         return false;
                     }
-                    if hub.add_watcher(stream, request, watched, wakes) {
+                    if hub.add_watcher(stream, request, watched, permitted_at.unwrap_or(0), wakes) {
                         return true;
                     }
                     Refusal::DuplicateId
@@ -475,6 +484,7 @@ impl Hub {
         stream_key: StreamKey,
         request: &pb::WatchCreateRequest,
         watched: Watched,
+        supplied: i64,
         wakes: &mut Wakes,
     ) -> bool {
         let key = WatcherKey(self.new_key());
@@ -498,17 +508,19 @@ impl Hub {
         let start = request.start_revision;
         let is_filtered = |filter| request.filters().any(|requested| requested == filter);
         let synced = start == 0 || start > self.current;
+        let now = self.current.max(supplied);
         let watcher = Box::new(Watcher {
             stream: stream_key,
             queue: stream.queue.clone(),
             id,
             watched,
             filter: Filter {
-                min_revision: if start == 0 { self.current + 1 } else { start },
+                min_revision: if start == 0 { now.saturating_add(1) } else { start },
                 no_put: is_filtered(FilterType::Noput),
                 no_delete: is_filtered(FilterType::Nodelete),
             },
             start,
+            supplied,
             prev_kv: request.prev_kv,
             fragment: request.fragment,
             progress_notify: request.progress_notify,
@@ -517,7 +529,7 @@ impl Hub {
             in_sync_queue: false,
             failed_syncs: 0,
         });
-        self.answer(stream_key, Response::Created { watch_id: id, revision: self.current }, wakes);
+        self.answer(stream_key, Response::Created { watch_id: id, revision: now }, wakes);
         if synced {
             self.synced.add(&watcher.watched, key);
             self.watchers.insert(key, watcher);
@@ -547,7 +559,7 @@ impl Hub {
         own.queue.set_watchers(own.watchers.len());
         let watcher = &self.watchers[&found];
         let revision = match watcher.state {
-            WatcherState::Synced => self.current,
+            WatcherState::Synced => watcher.complete_through(self.current),
             _ => self.current.min(watcher.filter.min_revision - 1),
         };
         self.remove_watcher(found);
@@ -661,7 +673,7 @@ impl Hub {
         }
     }
 
-    fn enqueue_sync(&mut self, key: WatcherKey) {
+    pub(super) fn enqueue_sync(&mut self, key: WatcherKey) {
         let Some(watcher) = self.watchers.get_mut(&key) else {
             return;
         };
@@ -733,6 +745,11 @@ impl Stream {
 }
 
 impl Watcher {
+    /// The last revision up to which a synced watcher has all its events.
+    pub(super) fn complete_through(&self, current: i64) -> i64 {
+        current.max(self.supplied.min(self.filter.min_revision - 1))
+    }
+
     /// Returns `false` if the queue is full.
     pub(super) fn push(&mut self, revision: i64, events: Events, wakes: &mut Wakes) -> bool {
         let watch_id = self.id;

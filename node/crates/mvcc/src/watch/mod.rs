@@ -23,6 +23,8 @@
 //! of a watcher before its events, and progress after all events up to its revision. Except for
 //! that of the creation, no header has a revision up to which the watcher still lacks an event.
 //!
+//! While the store is behind, another member can supply the events, see `supply.rs`.
+//!
 //! The hub has no clock and no sockets. The server calls [`Mvcc::sync_watchers`] after the function
 //! set with [`WatchHub::set_sync_waker`] was called, [`Mvcc::flush_watches`] after each batch of
 //! transactions, and [`WatchStream::progress_tick`] at regular intervals.
@@ -41,6 +43,7 @@ mod progress;
 pub(crate) mod queue;
 mod shed;
 pub(crate) mod split;
+mod supply;
 pub(crate) mod sync;
 mod wire;
 
@@ -56,6 +59,7 @@ pub use hub::{StreamLag, WatchCounts, WatchHub};
 pub use permit::Permit;
 pub use queue::Sink;
 pub use split::fragments;
+pub use supply::Supplied;
 pub use sync::{SYNC_STEP_RECORDS, SyncStep};
 
 use crate::Mvcc;
@@ -112,7 +116,42 @@ impl WatchStream {
     ///
     /// Returns whether the request was valid.
     pub fn create(&self, request: &pb::WatchCreateRequest) -> bool {
-        self.hub().create(self.key, request)
+        self.hub().create(self.key, request, None)
+    }
+
+    /// [`WatchStream::create`] for a request that another member has permitted at `revision`, which
+    /// is then what "now" means.
+    pub fn create_permitted(&self, request: &pb::WatchCreateRequest, revision: i64) -> bool {
+        self.hub().create(self.key, request, Some(revision))
+    }
+
+    /// Returns requests for the events that the watchers still need, to be sent to another member.
+    /// Their IDs are positive numbers that grow with each watcher; only those above `after` are returned.
+    pub fn needs(&self, after: i64) -> Vec<pb::WatchCreateRequest> {
+        self.hub().needs(self.key, after)
+    }
+
+    /// Passes on the events that the watcher with this number of [`WatchStream::needs`] lacks.
+    /// `events` are all that it has from revision `from` up to `through`.
+    pub fn supply(
+        &self,
+        number: i64,
+        from: i64,
+        through: i64,
+        events: &[api::mvccpb::Event],
+    ) -> Supplied {
+        self.hub().supply(number, from, through, events)
+    }
+
+    /// The other member has compacted what this watcher needs. That cancels it only if it is ahead
+    /// of this store; otherwise it gets its events when the store catches up.
+    pub fn supply_compacted(&self, number: i64, compact_revision: i64) {
+        self.hub().supply_compacted(number, compact_revision);
+    }
+
+    /// Sends each watcher a progress notification, so that its client can resume it from there.
+    pub fn announce_progress(&self) {
+        self.hub().announce_progress(self.key);
     }
 
     /// Rejects a watch request without permission; `reason` is the text that etcd sends.

@@ -21,12 +21,30 @@ impl WatchHub {
                     continue;
                 }
                 let is_synced = watcher.state == WatcherState::Synced;
-                if watcher.quiet && is_synced && watcher.start <= hub.current {
-                    let progress =
-                        Response::Progress { watch_id: *watch_id, revision: hub.current };
-                    wakes.push(&stream.queue, progress);
+                let revision = watcher.complete_through(hub.current);
+                if watcher.quiet && is_synced && watcher.start <= revision {
+                    wakes.push(&stream.queue, Response::Progress { watch_id: *watch_id, revision });
                 }
                 watcher.quiet = true;
+            }
+        });
+    }
+
+    pub(super) fn announce_progress(&self, key: StreamKey) {
+        self.with(|hub, wakes| {
+            let Some(stream) = hub.streams.get(&key) else {
+                return;
+            };
+            for (watch_id, key) in &stream.watchers {
+                let watcher = &hub.watchers[key];
+                let revision = match watcher.state {
+                    WatcherState::Synced => watcher.complete_through(hub.current),
+                    WatcherState::Compacted => continue,
+                    _ => watcher.filter.min_revision - 1,
+                };
+                if watcher.start <= revision {
+                    wakes.push(&stream.queue, Response::Progress { watch_id: *watch_id, revision });
+                }
             }
         });
     }
@@ -49,17 +67,26 @@ impl Hub {
     }
 
     /// Answers a progress request, or keeps it while a watcher is behind or the queue is full. As in
-    /// etcd, there is no answer without a watcher, or with one that starts in the future.
+    /// etcd, there is no answer without a watcher, or with one that starts in the future. Nor is there
+    /// one while another member has supplied the watchers up to different revisions: a client that
+    /// resumes at the lowest would get events twice.
     fn answer_progress(&mut self, key: StreamKey, wakes: &mut Wakes) {
         let Some(stream) = self.streams.get_mut(&key) else {
             return;
         };
         let mut latest_start = None;
+        let mut lowest = i64::MAX;
+        let mut revision = self.current;
         // The newest watchers are the last to catch up.
         for watcher in stream.watchers.values().rev() {
             let watcher = &self.watchers[watcher];
             match watcher.state {
-                WatcherState::Synced => latest_start = latest_start.max(Some(watcher.start)),
+                WatcherState::Synced => {
+                    latest_start = latest_start.max(Some(watcher.start));
+                    let through = watcher.complete_through(self.current);
+                    lowest = lowest.min(through);
+                    revision = revision.max(through);
+                }
                 WatcherState::Compacted => {}
                 WatcherState::Waiting | WatcherState::Syncing | WatcherState::Blocked => {
                     stream.wants_progress = true;
@@ -67,8 +94,8 @@ impl Hub {
                 }
             }
         }
-        let progress = Response::Progress { watch_id: NO_WATCH_ID, revision: self.current };
-        let has_answer = latest_start.is_some_and(|start| start <= self.current);
+        let progress = Response::Progress { watch_id: NO_WATCH_ID, revision };
+        let has_answer = lowest == revision && latest_start.is_some_and(|start| start <= revision);
         stream.wants_progress = has_answer && !wakes.push(&stream.queue, progress);
     }
 }

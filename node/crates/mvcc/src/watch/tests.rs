@@ -3,6 +3,7 @@
 mod catch_up;
 mod direct;
 mod resume;
+mod supply;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
