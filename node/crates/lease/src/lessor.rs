@@ -39,6 +39,8 @@ struct State {
     /// The times at which the remaining time of leases is due for a checkpoint. Only on the
     /// primary. The entry of a revoked lease stays until its time, at most one checkpoint interval.
     checkpoints: BinaryHeap<Reverse<(u64, LeaseId)>>,
+    /// The last term in which this lessor was primary, with the expiries at its end.
+    ended: Option<(u64, Vec<(LeaseId, u64)>)>,
 }
 
 #[derive(Debug)]
@@ -51,6 +53,8 @@ struct Lease {
     awaits_checkpoint: bool,
     /// In nanoseconds, or [`FOREVER`].
     expiry: AtomicU64,
+    /// The last grant or renewal that this member has seen was no later than this.
+    refreshed: AtomicU64,
     /// The time of this lease's entry in `expiries`, or [`FOREVER`] if it has none. A renewal does
     /// not move the entry, so it may be earlier than `expiry`, but never later.
     scheduled: u64,
@@ -172,6 +176,8 @@ impl Lessor {
     ) -> Result<(), Error> {
         let mut leases = load_leases(view, &self.config)?;
         move_keys(&mut leases, keys);
+        // They may have been granted a moment ago.
+        leases.values_mut().for_each(|lease| *lease.refreshed.get_mut() = FOREVER);
         let mut old = {
             let mut state = self.state.write();
             std::mem::replace(&mut *state, State { leases, ..State::default() })
@@ -207,8 +213,9 @@ impl Lessor {
         let mut lease = Lease::new(ttl_seconds.max(self.config.ttl_seconds_min), 0);
         lease.persist(id, writer);
         let ttl = lease.ttl;
+        let now = nanos(now);
+        *lease.refreshed.get_mut() = now;
         if state.primary.is_some() {
-            let now = nanos(now);
             lease.refresh(id, now, 0, &mut state.expiries);
             self.schedule_checkpoint(id, &lease, now, &mut state.checkpoints);
         }
@@ -303,6 +310,7 @@ impl Lessor {
             if self.config.checkpoint_interval.is_some() && has_checkpoint {
                 return Ok(Renewal::ClearCheckpoint);
             }
+            lease.refreshed.fetch_max(now, Ordering::Relaxed);
             let expiry = lease.renewed_expiry(now, state.overlap_end);
             if expiry >= lease.scheduled {
                 lease.expiry.store(expiry, Ordering::Relaxed);
@@ -426,6 +434,42 @@ impl Lessor {
         }
     }
 
+    /// Takes back the extension at the election for `term`: the previous leader has handed over, and
+    /// renews nothing any more. `times` are the results of its [`take_times`](Lessor::take_times).
+    ///
+    /// Each lease keeps at least `left_min`, and its TTL since its grant or its last renewal here. The
+    /// previous leader may have missed that a lease was revoked, and granted again with the same ID.
+    pub fn shorten(
+        &self,
+        term: u64,
+        times: &[(LeaseId, Duration)],
+        left_min: Duration,
+        now: Duration,
+    ) {
+        let mut guard = self.state.write();
+        let state = &mut *guard;
+        if state.primary != Some(term) {
+            return;
+        }
+        for (id, left) in times {
+            let Some(lease) = state.leases.get_mut(id) else { continue };
+            let carried = nanos(now).saturating_add(nanos(left_min.max(*left)));
+            let promised = expiry_after(*lease.refreshed.get_mut(), 0, lease.ttl);
+            let expiry = carried.max(promised).min(*lease.expiry.get_mut());
+            lease.set_expiry(*id, expiry, &mut state.expiries);
+        }
+    }
+
+    /// Returns the time that each lease has left by its expiry at the end of `term`, once. Empty
+    /// unless that was the last term in which this lessor was primary, and it has been demoted.
+    pub fn take_times(&self, term: u64, now: Duration) -> Vec<(LeaseId, Duration)> {
+        let ended = self.state.write().ended.take_if(|(ended, _)| *ended == term);
+        let expiries = ended.into_iter().flat_map(|(_, expiries)| expiries);
+        expiries
+            .map(|(id, expiry)| (id, Duration::from_nanos(expiry).saturating_sub(now)))
+            .collect()
+    }
+
     /// Spreads expiries. `base` is the start of the current second. A lease beyond the allowed
     /// number in that second is delayed in proportion to the excess, minus the time by which it
     /// already expires after `base`.
@@ -474,7 +518,10 @@ impl Lessor {
             if state.primary.is_none_or(|primary| primary > term) {
                 return;
             }
-            state.primary = None;
+            let expiries =
+                state.leases.iter_mut().map(|(id, lease)| (*id, *lease.expiry.get_mut()));
+            let expiries = expiries.collect();
+            state.ended = state.primary.take().map(|term| (term, expiries));
             state.expiries = BTreeSet::new();
             state.checkpoints = BinaryHeap::new();
             for lease in state.leases.values_mut() {
@@ -570,6 +617,7 @@ impl Lease {
             remaining_ttl,
             awaits_checkpoint: false,
             expiry: AtomicU64::new(FOREVER),
+            refreshed: AtomicU64::new(0),
             scheduled: FOREVER,
             keys: Keys::None,
             waiting: Waiters::default(),

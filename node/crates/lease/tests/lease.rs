@@ -435,3 +435,30 @@ fn the_lessor_matches_a_naive_model() {
         }
     }
 }
+
+#[test]
+fn a_hand_over_carries_the_times_but_breaks_no_promise() {
+    let mut old = fixture(CONFIG);
+    let mut new = fixture(CONFIG);
+    old.lessor.promote(1, Duration::ZERO, seconds(0));
+    for id in 1..=5 {
+        old.grant(id, if id == 5 { 21 } else { 30 }, seconds(0)).unwrap();
+        new.grant(id, if id == 5 { 21 } else { 30 }, seconds(0)).unwrap();
+    }
+    old.lessor.renew(LeaseId(2), seconds(15)).unwrap();
+    // The old leader has applied neither of these.
+    new.revoke(3).unwrap();
+    new.grant(3, 30, seconds(19)).unwrap();
+    new.lessor.promote(2, seconds(1), seconds(20));
+    new.lessor.renew(LeaseId(4), seconds(20)).unwrap();
+
+    assert_eq!(old.lessor.take_times(1, seconds(20)), [], "it could still renew");
+    old.lessor.demote(1);
+    let times = old.lessor.take_times(1, seconds(20));
+    new.lessor.shorten(3, &times, seconds(2), seconds(20));
+    assert_eq!(new.remaining(1, seconds(20)), Some(31), "the times are of another term");
+    new.lessor.shorten(2, &times, seconds(2), seconds(20));
+    let left = [1, 2, 3, 4, 5].map(|id| new.remaining(id, seconds(20)).unwrap());
+    assert_eq!(left, [10, 25, 29, 30, 2]);
+    assert_eq!(new.lessor.expired(seconds(30), 10), [LeaseId(5), LeaseId(1)]);
+}
