@@ -92,6 +92,22 @@ impl Error {
     }
 }
 
+/// A status other than OK, as the server has sent it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    pub code: u32,
+    pub message: String,
+    /// What a Quorate member adds to a message of etcd.
+    pub reason: Option<String>,
+}
+
+impl From<Failure> for Error {
+    fn from(Failure { code, message, reason }: Failure) -> Self {
+        let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+        Self::Status { code, text: message + &reason }
+    }
+}
+
 /// The response to a call.
 #[derive(Debug, Default)]
 pub struct Reply {
@@ -167,6 +183,26 @@ impl Connection {
             .initial_connection_window_size(UNTRUSTED_WINDOW_BYTES)
             .max_header_list_size(UNTRUSTED_HEADERS_BYTES_MAX);
         Ok(Self::start(socket, endpoint, settings).await?.0)
+    }
+
+    /// A connection on a socket that the caller has opened. It works while the caller polls the
+    /// returned future, which ends with the last clone and call. A stream holds at most
+    /// `window_bytes` that the caller has not read, and one that is not read delays no other.
+    pub async fn driven_by_caller(
+        socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        window_bytes: u32,
+    ) -> Result<(Self, impl Future<Output = ()> + Send), Error> {
+        const ENDPOINT: &str = "peer";
+        let (sender, driver) = h2::client::Builder::new()
+            .initial_connection_window_size(i32::MAX.cast_unsigned())
+            .initial_window_size(window_bytes)
+            .enable_push(false)
+            .handshake(Gather::new(socket))
+            .await
+            .map_err(|error| Error::unconnected(ENDPOINT, error))?;
+        let template = template(ENDPOINT)?;
+        let connection = Self { sender, template, response_bytes_max: u64::MAX, received: None };
+        Ok((connection, async { drop(driver.await) }))
     }
 
     async fn handshake_within(
@@ -301,7 +337,7 @@ impl Connection {
                 }
             }
         }
-        finish(&head.headers, &mut body).await?;
+        finish(&head.headers, &mut body).await??;
         // No bytes are a valid message of every type, such as a member list without members.
         if awaits_message {
             return Err(Error::Broken("the response has no complete message".to_owned()));
@@ -379,6 +415,13 @@ impl Exchange {
 
     /// Receives the next message; `None` if the server ended the stream without an error.
     pub async fn next<Answer: Message + Default>(&mut self) -> Result<Option<Answer>, Error> {
+        let message = self.next_encoded().await??.map(Answer::decode);
+        message.transpose().map_err(|error| Error::broken("cannot decode the response", error))
+    }
+
+    /// [`Exchange::next`] for a caller that passes messages and statuses on as they are. The outer
+    /// error is always [`Error::Broken`].
+    pub async fn next_encoded(&mut self) -> Result<Result<Option<Bytes>, Failure>, Error> {
         if let Receive::Waiting(answer) = &mut self.receive {
             let (head, body) =
                 answer.await.map_err(|error| Error::broken("no response", error))?.into_parts();
@@ -389,9 +432,7 @@ impl Exchange {
         };
         loop {
             if let Some(message) = self.messages.next()? {
-                return Answer::decode(message)
-                    .map(Some)
-                    .map_err(|error| Error::broken("cannot decode the response", error));
+                return Ok(Ok(Some(message)));
             }
             match body.data().await {
                 Some(data) => {
@@ -400,7 +441,7 @@ impl Exchange {
                     release(body, data.len(), self.received.as_deref())?;
                     self.messages.push(data);
                 }
-                None => return finish(headers, body).await.map(|()| None),
+                None => return Ok(finish(headers, body).await?.map(|()| None)),
             }
         }
     }
@@ -438,7 +479,7 @@ fn release(body: &mut RecvStream, bytes: usize, received: Option<&Notify>) -> Re
 }
 
 /// Reads the gRPC status, which is in the trailers, or in the headers if there was no message.
-async fn finish(headers: &HeaderMap, body: &mut RecvStream) -> Result<(), Error> {
+async fn finish(headers: &HeaderMap, body: &mut RecvStream) -> Result<Result<(), Failure>, Error> {
     const STATUS: HeaderName = HeaderName::from_static("grpc-status");
     const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
     const REASON: HeaderName = HeaderName::from_static("quorate-reason");
@@ -451,18 +492,16 @@ async fn finish(headers: &HeaderMap, body: &mut RecvStream) -> Result<(), Error>
         return Err(Error::Broken("the response has no grpc-status".to_owned()));
     };
     if code == "0" {
-        return Ok(());
+        return Ok(Ok(()));
     }
     let code = code
         .to_str()
         .ok()
         .and_then(|code| code.parse().ok())
         .ok_or_else(|| Error::Broken(format!("grpc-status {code:?}, expected a number")))?;
-    let mut text = trailers.get(MESSAGE).map(|text| unescaped(text.as_bytes())).unwrap_or_default();
-    if let Some(reason) = trailers.get(REASON).and_then(|reason| reason.to_str().ok()) {
-        text = format!("{text}: {reason}");
-    }
-    Err(Error::Status { code, text })
+    let message = trailers.get(MESSAGE).map(|text| unescaped(text.as_bytes())).unwrap_or_default();
+    let reason = trailers.get(REASON).and_then(|reason| reason.to_str().ok()).map(str::to_owned);
+    Ok(Err(Failure { code, message, reason }))
 }
 
 /// Decodes the `%xx` escapes of a `grpc-message`; an invalid escape is kept as it is.
