@@ -251,7 +251,7 @@ impl Client {
             .await
             .map_err(|error| Error::Broken { url: url.with(path), reason: chain(&error) })?;
         tokio::spawn(async move {
-            if let Err(error) = connection.await {
+            if let Err(error) = connection.with_upgrades().await {
                 tracing::debug!(error = %chain(&error), "a connection to a peer ended");
             }
         });

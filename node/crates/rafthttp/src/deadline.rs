@@ -10,6 +10,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
+use crate::traits::Duplex;
+
 /// The first multiple of `interval` after `time`. The timers of all streams use these, so that one
 /// wake-up serves them all.
 pub(crate) fn next_multiple(time: Instant, interval: Duration) -> Instant {
@@ -18,25 +20,20 @@ pub(crate) fn next_multiple(time: Instant, interval: Duration) -> Instant {
     time + (interval - Duration::from_nanos(past as u64))
 }
 
-/// A socket of tokio or of [`workers`].
-pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
-
 /// A socket that fails with `TimedOut` when the send buffer stays full for longer than the
 /// timeout. The timer is created at the first write that has to wait.
 ///
 /// Reads have no timeout here: a connection with a stream is silent in one direction for hours, and
 /// each reader has its own timeout.
 pub(crate) struct DeadlineStream {
-    socket: Box<dyn Socket>,
+    socket: Box<dyn Duplex>,
     write_timeout: Duration,
     timer: Option<Pin<Box<Sleep>>>,
     waiting: bool,
 }
 
 impl DeadlineStream {
-    pub(crate) fn new(socket: impl Socket + 'static, write_timeout: Duration) -> DeadlineStream {
+    pub(crate) fn new(socket: impl Duplex + 'static, write_timeout: Duration) -> DeadlineStream {
         DeadlineStream { socket: Box::new(socket), write_timeout, timer: None, waiting: false }
     }
 

@@ -35,7 +35,7 @@
 //!  transport                                               `Handle`
 //!  listener, server, repair                                the peer port and its routes
 //!  raft_intake, member_api, snapshot_receiver, request,    its handlers
-//!    response, duplicate_member
+//!    response, duplicate_member, tunnel
 //!  stream_writer, stream_reader, pipeline,                 the tasks of one peer
 //!    snapshot_sender, prober
 //!  sender, peers, peer                                     the table of peers, and the state of each
@@ -96,6 +96,7 @@ mod stream_reader;
 mod stream_writer;
 mod traits;
 mod transport;
+mod tunnel;
 mod url;
 mod version;
 
@@ -108,8 +109,8 @@ pub use repair_port::RepairPort;
 pub use slow_transfer::logging_slow_transfer;
 pub use stats::{StatsView, TransfersView};
 pub use traits::{
-    Answer, BoxFuture, HashKv, LeaseTimeToLive, PeerApi, Raft, Refusal, SnapshotSource,
-    SnapshotStore, SnapshotWriter,
+    Answer, BoxFuture, Duplex, HashKv, LeaseTimeToLive, PeerApi, Question, Raft, Refusal,
+    ServeTunnel, SnapshotSource, SnapshotStore, SnapshotWriter,
 };
 pub use transport::{Handle, LinkView, PeerView, Transport};
 pub use version::Version;

@@ -183,7 +183,7 @@ async fn connection(
             }
         }
     });
-    let mut connection = Box::pin(builder(timeouts).serve_connection(io, service));
+    let mut connection = Box::pin(builder(timeouts).serve_connection(io, service).with_upgrades());
     let result = tokio::select! {
         result = &mut connection => Some(result),
         // From now on, the thread that has a message for the peer writes it.

@@ -16,13 +16,11 @@ use crate::config::ClusterId;
 use crate::leases;
 use crate::request::{Unread, allow, number_in, read_body};
 use crate::response::{Answer, Refused, json, put, refuse, text, whole, with_cluster_id};
-use crate::traits::{BoxFuture, HashKv, PeerApi, Refusal};
+use crate::traits::{BoxFuture, HashKv, PeerApi, Question, Refusal};
 use crate::version::{CLUSTER_ID_MISMATCH, header};
 
 /// The body of a request about leases or hashes. etcd: 64 KiB for leases, no limit for hashes.
 pub const REQUEST_BYTES_MAX: usize = 64 << 10;
-
-type JsonHandler = fn(&dyn PeerApi, Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>>;
 
 /// Serves a [`PeerApi`] over HTTP.
 pub(crate) struct MemberApi {
@@ -79,8 +77,17 @@ impl MemberApi {
         self.post_json(request, |api, body| api.repair(body)).await
     }
 
+    /// The POST of a [`Question`].
+    pub(crate) async fn answer(&self, question: Question, request: Request<Incoming>) -> Answer {
+        self.post_json(request, |api, body| api.answer(question, body)).await
+    }
+
     /// A request of a Quorate member of this cluster, whose JSON the member reads itself.
-    async fn post_json(&self, request: Request<Incoming>, handle: JsonHandler) -> Answer {
+    async fn post_json(
+        &self,
+        request: Request<Incoming>,
+        handle: impl FnOnce(&dyn PeerApi, Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>>,
+    ) -> Answer {
         if let Err(refused) = allow(request.method(), Method::POST) {
             return *refused;
         }

@@ -8,18 +8,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Uri};
 use http_body_util::Full;
+use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
 use prost::Message as _;
 use raftpb::{MemberId, Message, MessageType};
 use serde::Deserialize;
 
-use crate::client::{Client, Resend, Whole};
+use crate::client::{Client, Resend, Whole, read_whole};
 use crate::config::{ClusterId, Config, Limits, Timeouts};
-use crate::error::Error;
+use crate::error::{Error, chain};
 use crate::leases;
 use crate::peer_status::is_from_cluster;
 use crate::probe;
-use crate::traits::{HashKv, LeaseTimeToLive};
+use crate::traits::{Duplex, HashKv, LeaseTimeToLive, Question};
+use crate::tunnel;
 use crate::url::PeerUrl;
 use crate::version::header;
 
@@ -189,6 +191,43 @@ impl PeerClient {
     /// `POST /quorate/repair`. [`Error::Status`]: 404 from etcd and from earlier versions.
     pub async fn repair(&self, url: &str, cluster: ClusterId, body: Bytes) -> Result<Bytes, Error> {
         self.post_json(url, "/quorate/repair", cluster, body).await
+    }
+
+    /// Posts a question. [`Error::Status`]: 404 from etcd and from earlier versions.
+    pub async fn ask(
+        &self,
+        url: &str,
+        cluster: ClusterId,
+        question: Question,
+        body: Bytes,
+    ) -> Result<Bytes, Error> {
+        self.post_json(url, question.path(), cluster, body).await
+    }
+
+    /// Opens a tunnel, see `tunnel.rs`. Also returns whether it has TLS.
+    pub async fn tunnel(
+        &self,
+        url: &str,
+        content: &[u8],
+    ) -> Result<(Box<dyn Duplex>, bool), Error> {
+        let peer = PeerUrl::parse(url)?;
+        let mut request = request(&peer, Method::GET, tunnel::PATH, Bytes::new())?;
+        tunnel::ask(&mut request, content);
+        let opened = async {
+            let url = peer.with(tunnel::PATH);
+            let answer = self.client.send_once(&peer, request).await?;
+            let status = answer.status();
+            if status != http::StatusCode::SWITCHING_PROTOCOLS {
+                let limit = self.answer_bytes_max;
+                let body = read_whole(answer.into_body(), limit, &peer, tunnel::PATH).await?;
+                let body = String::from_utf8_lossy(&body).trim_end().to_owned();
+                return Err(Error::Status { url, status: status.as_u16(), body });
+            }
+            let upgraded = hyper::upgrade::on(answer).await;
+            upgraded.map_err(|error| Error::Broken { url, reason: chain(&error) })
+        };
+        let upgraded = Box::pin(self.in_time(&peer, tunnel::PATH, opened)).await?;
+        Ok((Box::new(TokioIo::new(upgraded)), peer.is_tls()))
     }
 
     async fn post_json(
@@ -381,7 +420,7 @@ impl PeerClient {
             let answer = self.client.send_once(peer, request).await?;
             let (head, body) = answer.into_parts();
             let limit = self.answer_bytes_max;
-            let body = crate::client::read_whole(body, limit, peer, path).await?;
+            let body = read_whole(body, limit, peer, path).await?;
             Ok(Whole { status: head.status, headers: head.headers, body })
         };
         Box::pin(self.in_time(peer, path, requested_url)).await

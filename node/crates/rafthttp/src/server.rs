@@ -19,6 +19,8 @@ use crate::repair::{self, RepairInbox};
 use crate::request::number_in;
 use crate::response::{Answer, PeerBody, text};
 use crate::sender::{OTHER_MEMBER, Sender};
+use crate::traits::Question;
+use crate::tunnel;
 use crate::version::header;
 
 /// The handlers of the peer port.
@@ -82,6 +84,7 @@ impl Server {
                 .await
                 .unwrap_or_else(|error| text(StatusCode::BAD_REQUEST, &error.to_string())),
             "/quorate/disks" => api.test_disks(request.method()).await,
+            tunnel::PATH => tunnel::accept(api.api.as_ref(), request).await,
             "/members/hashkv" => api.hash_kv(request).await,
             "/leases" | "/leases/internal" => api.leases(request).await,
             "/downgrade/enabled" if request.uri().query() == Some("serving") => {
@@ -94,6 +97,9 @@ impl Server {
                     raft_intake::stream(&self.intake, &request, rest)
                 } else if let Some(id) = other.strip_prefix("/members/promote/") {
                     api.promote(&request, id).await
+                } else if let Some(question) = Question::ALL.iter().find(|one| one.path() == other)
+                {
+                    api.answer(*question, request).await
                 } else {
                     text(StatusCode::NOT_FOUND, "404 page not found")
                 }

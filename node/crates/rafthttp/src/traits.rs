@@ -7,9 +7,43 @@ use std::pin::Pin;
 use bytes::Bytes;
 use http::StatusCode;
 use raftpb::{MemberId, Message};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 /// The boxed future that these traits return.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// A connection of any kind.
+pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
+
+/// Takes over the connection of a tunnel. It must not block.
+pub type ServeTunnel = Box<dyn FnOnce(Box<dyn Duplex>) + Send>;
+
+/// What Quorate members ask each other when one of them is sick. Each is a POST with JSON that
+/// `server` defines; etcd and earlier versions answer with 404.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Question {
+    /// Would you execute the calls of my clients?
+    Relay,
+    /// Have you applied all that is committed, or sent your clients away?
+    CaughtUp,
+    /// How much time had the leases left when you handed over?
+    LeaseTimes,
+}
+
+impl Question {
+    pub(crate) const ALL: [Question; 3] =
+        [Question::Relay, Question::CaughtUp, Question::LeaseTimes];
+
+    pub(crate) fn path(self) -> &'static str {
+        match self {
+            Question::Relay => "/quorate/relay",
+            Question::CaughtUp => "/quorate/caught-up",
+            Question::LeaseTimes => "/quorate/lease-times",
+        }
+    }
+}
 
 /// Raft, as the transport sees it.
 ///
@@ -90,6 +124,16 @@ pub trait PeerApi: Send + Sync + 'static {
     /// `POST /quorate/repair`: a request that concerns the repair of a member's database, in JSON
     /// defined by `server`. etcd has no such path.
     fn repair(&self, _request: Bytes) -> BoxFuture<'static, Answer<Bytes>> {
+        Box::pin(async { Err(Refusal::text(StatusCode::NOT_FOUND, "404 page not found")) })
+    }
+
+    /// Answers a [`Question`].
+    fn answer(&self, _question: Question, _request: Bytes) -> BoxFuture<'static, Answer<Bytes>> {
+        Box::pin(async { Err(Refusal::text(StatusCode::NOT_FOUND, "404 page not found")) })
+    }
+
+    /// `GET /quorate/tunnel`: a peer wants to relay the calls of a client. `server` defines the request.
+    fn tunnel(&self, _request: Bytes) -> BoxFuture<'static, Answer<ServeTunnel>> {
         Box::pin(async { Err(Refusal::text(StatusCode::NOT_FOUND, "404 page not found")) })
     }
 
