@@ -415,6 +415,7 @@ fn serve(
         runtime.block_on(async move {
             tokio::spawn(raft_client.clone().run());
             let context = Arc::new(rpc::Context::new(member.clone(), raft_client, config, shared));
+            let tunnels = tokio::spawn(rpc::serve_tunnels(context.clone(), DRAIN));
             let servers: Vec<_> = listeners
                 .into_iter()
                 .map(|(serves, listener)| {
@@ -426,6 +427,7 @@ fn serve(
                     member.lifecycle.fatal(format!("a client listener failed: {error}"));
                 }
             }
+            let _ = tunnels.await;
         });
         runtime.shutdown_timeout(Duration::from_millis(100));
     });

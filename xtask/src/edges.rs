@@ -96,6 +96,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "apply",
             "audit",
             "auth",
+            "client",
             "failpoint",
             "health",
             "http2",

@@ -3,12 +3,15 @@
 //! The member makes linearizable reads of its own. Such a read needs all that a client needs: a leader,
 //! the link to it, the disk and the applier. If it stalls, the member asks its peers for a read.
 //!
-//! ```text
-//!              own read stalls, and ┬ the others serve theirs ──────────▶ Withdrawn
-//!   Serving ───────────────────────┼ no leader, and a quorum is silent ─▶ Isolated
-//!      ▲                            └ the others do no better ──────────▶ Serving
-//!      └── own read is prompt (after a wait, if this happened just before), or the others do no better
-//! ```
+//! There are two remedies, and each needs its own proof:
+//!
+//! | remedy | begins | ends |
+//! |---|---|---|
+//! | relay calls | the own read stalls or the disk is slow, and a peer accepts calls | the own read is prompt, or no peer accepts them |
+//! | reject calls | the own read has stalled and still waits, and the others do better or are silent | that read is served, however late |
+//!
+//! A relayed call is served, so the relay may last longer than its cause. A rejection helps only a
+//! client with another endpoint, so it lasts only while this member could not answer anyway.
 //!
 //! A member that has withdrawn rejects the reads of its peers too. So no two members stay away
 //! because each relies on the other.
@@ -39,6 +42,15 @@ const READ_SLOW: u32 = 2;
 /// be repeated elsewhere.
 const READ_STALLED: u32 = 4;
 
+/// A member that has recovered from a stall within [`RELAPSE_WINDOW`] rejects calls only after this
+/// many samples, when etcd would have failed them. Its disk may be merely slow, and no call that
+/// needs longer than [`READ_STALLED`] would ever be served.
+const READ_TIMED_OUT: u32 = 14;
+
+/// Samples for which peers must have served their reads. An election lets their reads succeed a moment
+/// before this member learns of the new leader.
+const PEERS_SERVE_MIN: u32 = 2;
+
 /// Samples for which a new leader may need to serve the read that waited for it.
 const NEW_LEADER_GRACE: u32 = 2;
 
@@ -54,15 +66,22 @@ const PROMPT_CREDIT: u32 = 3;
 /// A log that trails, and has stored nothing for this many samples, is not slow: it hangs.
 const SLOW_WRITE_MAX: u32 = 10;
 
-/// A member that withdraws within this many samples after its return is unstable.
+/// A member that stalls within this many samples after its last stall is unstable.
 const RELAPSE_WINDOW: u32 = 60;
 
-/// Samples for which an unstable member stays away longer, for each relapse: every return costs its
-/// clients the calls of the next stall.
+/// Samples for which an unstable member relays longer, for each relapse: every return delays the
+/// calls at the beginning of the next stall.
 const RELAPSE_WAIT: u32 = 10;
 
-/// The limit of that wait, because some clients have no other endpoint.
+/// The limit of that wait, in which the member does not count as healthy.
 const RELAPSE_WAIT_MAX: u32 = 30;
+
+/// A leader that is only slow hands over while fewer than this many changes of the leader are recent.
+/// If a slow disk moves from member to member, each hand-over would cost more than it gains.
+const RECENT_LEADERS_MAX: u32 = 5;
+
+/// Samples after which one change of the leader is no longer recent.
+const RECENT_LEADER_SAMPLES: u32 = 240;
 
 /// What a member observes about itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -74,6 +93,8 @@ pub struct Sample {
     pub is_learner: bool,
     /// False if the owner has switched it off.
     pub may_withdraw: bool,
+    /// Whether it serves no client, because its database is damaged.
+    pub is_damaged: bool,
     /// Whether watchers or requests wait.
     pub has_clients: bool,
     /// Whether a snapshot replaces its database, which moves the indexes in one step.
@@ -100,6 +121,8 @@ pub struct Peers {
     pub down: usize,
     /// Whether the leader is among those that have served the read.
     pub leader_serves: bool,
+    /// The ID of one that has served the read, and accepts relayed calls.
+    pub relay: Option<u64>,
 }
 
 impl Peers {
@@ -126,17 +149,25 @@ pub struct Monitor {
     is_check_outdated: bool,
     /// Whether the last check was ignored, because it alone would have ended a withdrawal.
     has_doubted_check: bool,
+    /// Samples since the first of the checks in a row in which a peer has served its read.
+    peers_served: u32,
     since_new_leader: u32,
+    /// [`RECENT_LEADER_SAMPLES`] for each change of the leader, less one for each sample.
+    leader_debt: u32,
     /// Samples in which entries have waited without a commit.
     commit_waited: u32,
     slow_score: u32,
     is_disk_slow: bool,
     /// Samples for which the last late write of the log still shows that the disk works.
     late_write_left: u32,
-    service: Service,
-    /// Samples since the last return; `None` if there was none.
+    /// [`Service::Serving`] unless it rejects calls.
+    rejection: Service,
+    relay: Option<u64>,
+    /// Samples since a read that had stalled was served; `None` if there was none.
+    since_recovery: Option<u32>,
+    /// Samples since the last relay has ended; `None` if there was none.
     since_return: Option<u32>,
-    /// The wait after the present or the last withdrawal, and what is left of it.
+    /// The wait after the present or the last relay, and what is left of it.
     relapse_wait: u32,
     wait_left: u32,
 }
@@ -149,13 +180,19 @@ impl Monitor {
         let is_same_leader = sample.leader_changes == last.leader_changes;
         self.since_new_leader =
             if is_same_leader { self.since_new_leader.saturating_add(1) } else { 0 };
-        if (!is_same_leader || sample.has_leader != last.has_leader) && !self.service.is_withdrawn()
-        {
+        let debt = if is_same_leader { 0 } else { RECENT_LEADER_SAMPLES };
+        let debt_max = RECENT_LEADERS_MAX * RECENT_LEADER_SAMPLES;
+        self.leader_debt = debt_max.min(self.leader_debt.saturating_sub(1) + debt);
+        let is_withdrawn = self.service().is_withdrawn();
+        if (!is_same_leader || sample.has_leader != last.has_leader) && !is_withdrawn {
             // That the peers have served under the previous leader says nothing about an election.
             self.peers = None;
             self.is_check_outdated = true;
         }
+        let do_peers_serve = self.peers.is_some_and(|peers| peers.serving > 0);
+        self.peers_served = if do_peers_serve { self.peers_served.saturating_add(1) } else { 0 };
         self.since_read = self.since_read.saturating_add(1);
+        self.since_recovery = self.since_recovery.map(|samples| samples.saturating_add(1));
         self.since_return = self.since_return.map(|samples| samples.saturating_add(1));
         self.read_waited = self.read_waited.map(|samples| samples.saturating_add(1));
         self.is_stalled |= self.read_waited >= Some(READ_STALLED);
@@ -166,7 +203,9 @@ impl Monitor {
         if !sample.are_indexes_old {
             self.judge_indexes(last);
         }
-        self.decide();
+        // Only here, because a result of a read or a check may be newer than the last sample.
+        self.begin_remedies();
+        self.end_remedies();
     }
 
     fn judge_indexes(&mut self, last: Sample) {
@@ -205,10 +244,13 @@ impl Monitor {
 
     /// The read has been served.
     pub fn read_served(&mut self) {
-        if self.read_waited.take() < Some(READ_SLOW) {
+        let waited = self.read_waited.take();
+        if waited < Some(READ_SLOW) {
             self.is_stalled = false;
+        } else if waited >= Some(READ_STALLED) {
+            self.since_recovery = Some(0);
         }
-        self.decide();
+        self.end_remedies();
     }
 
     /// Returns whether the caller must check the peers now, and abandon a check that is running.
@@ -219,7 +261,11 @@ impl Monitor {
     }
 
     fn wants_peers(&self) -> bool {
-        self.is_stalled || self.read_waited >= Some(READ_SLOW) || self.service.is_withdrawn()
+        self.is_stalled
+            || self.read_waited >= Some(READ_SLOW)
+            || self.is_disk_slow
+            || self.last.is_damaged
+            || self.service().is_withdrawn()
     }
 
     /// A check of the peers has ended.
@@ -229,24 +275,37 @@ impl Monitor {
         }
         let previous = self.peers.replace(peers);
         // A peer that is late once must not bring clients back to a member that still stalls.
-        let returns_stalled =
-            self.is_stalled && self.service.is_withdrawn() && !self.advice().is_withdrawn();
-        self.has_doubted_check = returns_stalled && !self.has_doubted_check;
+        let ends_rejection = self.rejection.rejects() && !self.advice().rejects();
+        let ends_relay = self.relay.is_some() && peers.relay.is_none();
+        self.has_doubted_check = (ends_rejection || ends_relay) && !self.has_doubted_check;
         if self.has_doubted_check {
             self.peers = previous;
         }
-        self.decide();
+        self.end_remedies();
     }
 
     /// Whether the member serves its clients.
     pub fn service(&self) -> Service {
-        self.service
+        match (self.rejection, self.relay) {
+            (Service::Serving, Some(_)) => Service::Relaying,
+            (rejection, _) => rejection,
+        }
+    }
+
+    /// The ID of the peer that executes the calls of this member's clients.
+    pub fn relay(&self) -> Option<u64> {
+        self.relay
     }
 
     /// Whether another voter would be a better leader.
     pub fn is_slower_than_peers(&self, is_leader: bool) -> bool {
-        // A follower that has caught up must be able to take over at once, as in a rolling restart.
-        self.is_disk_slow || is_leader && self.advice() == Service::Withdrawn
+        if !is_leader {
+            // A follower that has caught up must be able to take over at once, as in a rolling restart.
+            return self.is_disk_slow;
+        }
+        // Beyond this limit, raft's own monitor still replaces a leader that applies nothing.
+        let may_hand_over = self.leader_debt <= (RECENT_LEADERS_MAX - 1) * RECENT_LEADER_SAMPLES;
+        may_hand_over && (self.is_disk_slow || self.advice() == Service::Withdrawn)
     }
 
     /// What is wrong with the progress of this member.
@@ -260,9 +319,9 @@ impl Monitor {
         }
         if self.is_stalled {
             findings.extend(self.peers.and_then(|peers| self.stall(peers)));
-        } else if self.service.is_withdrawn() {
+        } else if self.relay.is_some() && !self.is_disk_slow && !self.last.is_damaged {
             let text = format!(
-                "this member has stalled again shortly after a return, and stays out of service for {} s more",
+                "this member has stalled again shortly after a return, and relays calls for {} s more",
                 seconds(self.wait_left + 1)
             );
             findings.push(Finding::new(Cause::Unstable, text));
@@ -298,7 +357,7 @@ impl Monitor {
             let text = format!("no leader has been elected for more than {stalled} s");
             return Some(Finding::new(Cause::NoQuorum, text));
         }
-        if self.is_leader_new() && !self.service.is_withdrawn() {
+        if self.is_leader_new() && !self.service().is_withdrawn() {
             return None;
         }
         if serving > 0 {
@@ -319,17 +378,16 @@ impl Monitor {
 
     /// What would be best for clients with all endpoints.
     fn advice(&self) -> Service {
-        let was_withdrawn = self.service.is_withdrawn();
+        if !self.is_stalled {
+            return Service::Serving;
+        }
+        let was_withdrawn = self.rejection.rejects();
         // It takes a quorum to leave, but one peer that serves is better than a member that stalls.
-        let stays_away = |peers: &Peers| was_withdrawn && self.is_stalled && peers.serving > 0;
+        let stays_away = |peers: &Peers| was_withdrawn && peers.serving > 0;
         let Some(peers) = self.peers.filter(|peers| peers.may_suffice() || stays_away(peers))
         else {
             return Service::Serving;
         };
-        if !self.is_stalled {
-            let waits = was_withdrawn && self.wait_left > 0 && peers.serving > 0;
-            return if waits { Service::Withdrawn } else { Service::Serving };
-        }
         // A peer that is silent may be the leader. Then this member is not the sick one, and an election
         // will follow.
         let suspects_leader = self.last.has_leader
@@ -346,21 +404,50 @@ impl Monitor {
         }
     }
 
-    fn decide(&mut self) {
-        let may_withdraw = self.last.may_withdraw && !self.last.is_learner;
-        let next = if may_withdraw { self.advice() } else { Service::Serving };
-        if next.is_withdrawn() && !self.service.is_withdrawn() {
+    fn may_withdraw(&self) -> bool {
+        self.last.may_withdraw && !self.last.is_learner
+    }
+
+    fn begin_remedies(&mut self) {
+        let Some(peers) = self.peers else { return };
+        let are_peers_better = self.peers_served >= PEERS_SERVE_MIN;
+        let is_stuck = self.read_waited >= Some(READ_STALLED) && !self.is_leader_new();
+        let is_sick = is_stuck && are_peers_better || self.is_disk_slow || self.last.is_damaged;
+        if self.relay.is_none() && peers.relay.is_some() && is_sick && self.may_withdraw() {
             let is_relapse = self.since_return.is_some_and(|samples| samples < RELAPSE_WINDOW);
             self.relapse_wait =
                 if is_relapse { RELAPSE_WAIT_MAX.min(self.relapse_wait + RELAPSE_WAIT) } else { 0 };
+            self.relay = peers.relay;
         }
-        if self.is_stalled {
-            self.wait_left = self.relapse_wait;
+
+        let has_just_recovered =
+            self.since_recovery.is_some_and(|samples| samples < RELAPSE_WINDOW);
+        let patience = if has_just_recovered { READ_TIMED_OUT } else { READ_STALLED };
+        let advice = self.advice();
+        if self.read_waited >= Some(patience) && (advice == Service::Isolated || are_peers_better) {
+            self.rejection = advice;
         }
-        if !next.is_withdrawn() && self.service.is_withdrawn() {
-            self.since_return = Some(0);
+    }
+
+    /// Ends the remedies that have lost their reason, and keeps the others up to date.
+    fn end_remedies(&mut self) {
+        if self.rejection.rejects() {
+            let is_stuck = self.read_waited.is_some() && self.may_withdraw();
+            self.rejection = if is_stuck { self.advice() } else { Service::Serving };
         }
-        self.service = next;
+        if self.relay.is_some() {
+            if self.is_stalled || self.is_disk_slow {
+                self.wait_left = self.relapse_wait;
+            }
+            let is_sick =
+                self.is_stalled || self.is_disk_slow || self.last.is_damaged || self.wait_left > 0;
+            let is_wanted = is_sick && self.may_withdraw();
+            self.relay = self.peers.filter(|_| is_wanted).and_then(|peers| peers.relay);
+            if self.relay.is_none() {
+                self.since_return = Some(0);
+                self.wait_left = 0;
+            }
+        }
         if !self.wants_peers() {
             // The next stall must not be judged by what the peers did during this one.
             self.peers = None;

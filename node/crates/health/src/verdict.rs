@@ -4,21 +4,28 @@ use std::fmt;
 
 use crate::{Cause, Finding, Level};
 
-/// Whether a member accepts the calls that need progress.
+/// Whether a member executes the calls of its clients itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Service {
     #[default]
     Serving,
-    /// It rejects them, and another member has just served a read.
+    /// It relays calls to a peer. It still makes progress, so the others wait here.
+    Relaying,
+    /// It makes no progress, and another member has just served a read. It relays what it can.
     Withdrawn,
-    /// It rejects them, and reaches too few members to see whether those do better.
+    /// It makes no progress, and reaches too few members to see whether those do better.
     Isolated,
 }
 
 impl Service {
-    /// Whether the member sends its clients to the others.
+    /// Whether the member sends its clients, or their calls, to the others.
     pub fn is_withdrawn(self) -> bool {
         self != Service::Serving
+    }
+
+    /// Whether it rejects a call that is not relayed, if the client repeats such calls.
+    pub fn rejects(self) -> bool {
+        matches!(self, Service::Withdrawn | Service::Isolated)
     }
 }
 

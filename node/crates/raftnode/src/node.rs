@@ -791,7 +791,7 @@ impl RaftNode {
         if self.raw.raft.state == StateRole::Leader {
             let voters = other_voters(&self.raw.raft, |id| self.is_connected(id));
             self.check_commits(&voters);
-            self.check_leadership(&voters);
+            self.check_leadership(&voters, effects);
         }
     }
 
@@ -820,7 +820,7 @@ impl RaftNode {
     }
 
     /// Transfers the leadership or steps down if this leader cannot apply entries.
-    fn check_leadership(&mut self, voters: &[Voter]) {
+    fn check_leadership(&mut self, voters: &[Voter], effects: &mut Effects) {
         let raft = &self.raw.raft;
         if raft.state != StateRole::Leader || raft.lead_transferee.is_some() {
             return;
@@ -834,6 +834,7 @@ impl RaftNode {
                     to = %MemberId(to), committed, applied = self.delivery.applied(),
                     "this leader cannot apply entries or write its database, or is slower than its peers: transferring leadership"
                 );
+                effects.hands_over = Some(self.raw.raft.term);
                 self.raw.transfer_leader(to);
             }
             Decision::StepDown => {

@@ -306,6 +306,8 @@ pub struct Effects {
     pub fetches: Vec<Fetch>,
     /// Messages that the admission check has rejected, to count and to log with a rate limit.
     pub refused: Vec<Refused>,
+    /// The term in which this leader has begun a transfer that nobody has requested.
+    pub hands_over: Option<u64>,
     /// Set if this member must shut down.
     pub stop: Option<Stop>,
 }
@@ -324,6 +326,7 @@ impl Effects {
         self.snapshots_wanted.clear();
         self.fetches.clear();
         self.refused.clear();
+        self.hands_over = None;
         self.stop = None;
     }
 }

@@ -5,11 +5,12 @@
 //!
 //! Each module uses only those that come before it in this list:
 //!
-//! - `config`, `status`, `method`: the configuration, the error of a call, and the names of a method.
+//! - `config`, `status`, `method`, `origin`: the configuration, the error of a call, the names of a
+//!   method, and the client of a connection.
 //! - `observation`: metrics, traces, the log of calls, and usage.
 //! - `limits`: the file descriptors, the memory and the time that clients may use.
 //! - `shared`: the state that a member has once, such as the queues of locks.
-//! - `call`: the steps of a call in any protocol: admit, permit, audit, call the handler.
+//! - `call`: the steps of a call in any protocol: admit, permit, audit, call the handler, or relay it.
 //! - `handlers`: the services KV, Watch, Lease, Cluster, Maintenance, Auth, Lock, Election,
 //!   Health and Usage.
 //! - `methods`: the table of all methods, with their rules and handlers.
@@ -33,6 +34,7 @@ mod limits;
 mod method;
 mod methods;
 mod observation;
+mod origin;
 mod shared;
 mod status;
 mod transport;
@@ -42,7 +44,7 @@ pub use config::{Config, ProcessLimits, Serves, ShownSettings};
 pub use limits::memory::response_bytes_max_of;
 pub use shared::Shared;
 pub use transport::http::scrape::metrics_reference;
-pub use transport::serve::serve;
+pub use transport::serve::{serve, serve_tunnels};
 
 // For `quorate reference limits`.
 pub use call::audited::CHANGE_BYTES;

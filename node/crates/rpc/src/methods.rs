@@ -26,11 +26,12 @@ use crate::call::admission;
 use crate::call::audited;
 use crate::call::context::{CallInfo, Context};
 use crate::call::invoke::{self, Front};
+use crate::call::relay::Relay;
 use crate::call::rules::Basis::{CaughtUp, Current, Own};
 use crate::call::rules::Needs::{self, CheckedByHandler, Nothing, Root, User};
 use crate::call::rules::Rules;
 use crate::call::withdrawal::WhileWithdrawn::{
-    Explained, NotExecuted, NotExecutedByFollower, Served, ServedIfIntact,
+    Explained, NotExecuted, NotExecutedByFollower, Resumed, Served, ServedIfIntact, Waits,
 };
 use crate::handlers::{auth, cluster, election, kv, lease, lock, maintenance, usage, watch};
 use crate::method::{Kind, METHODS_CAPACITY, Method};
@@ -82,7 +83,7 @@ macro_rules! methods {
             match ($service_name, $method_name) {
                 $($(($service, $name) => {
                     static RULES: Rules<$request> =
-                        Rules { $($rule: $value,)* ..Rules::new($name, $needs, $audit) };
+                        Rules { $($rule: $value,)* ..Rules::new($name, concat!("/", $service, "/", $name), $needs, $audit) };
                     invoke::$invoke($context, $call, $front, &RULES, $handler).await
                 })*)*
                 _ => $other,
@@ -102,6 +103,7 @@ methods! {
                 audit: subjects::range,
                 needs: |_| CheckedByHandler, served_by_learner: |range| range.serializable,
                 span: spans::range,
+                relay: |range| if kv::is_probe(range) { Relay::Never } else { Relay::Read },
                 while_withdrawn: |range| if range.serializable { ServedIfIntact } else { Explained };
             "Put" at "/v3/kv/put": unary(pb::PutRequest) => kv::put,
                 audit: subjects::put,
@@ -111,6 +113,7 @@ methods! {
                 needs: |_| CheckedByHandler, is_write: |txn| !apply::is_read_only(txn),
                 check_encoded: kv::check_encoded_txn, explain_undecodable: kv::explain_invalid_txn,
                 span: spans::txn,
+                relay: |txn| if apply::is_read_only(txn) { Relay::Read } else { Relay::Once },
                 while_withdrawn: |txn| {
                     let is_local = apply::is_read_only(txn) && apply::is_serializable(txn);
                     if is_local { ServedIfIntact } else { NotExecuted }
@@ -121,24 +124,24 @@ methods! {
                 needs: |_| CheckedByHandler, is_write: |_| true, span: spans::delete_range;
             "Compact" at "/v3/kv/compaction": unary(pb::CompactionRequest) => kv::compact,
                 audit: subjects::compaction,
-                needs: |_| Root(Current), span: spans::compact;
+                needs: |_| Root(Current), span: spans::compact, is_compaction: true;
             "RangeStream": server_stream(pb::RangeRequest) => kv::range_stream,
                 audit: subjects::range,
                 needs: |_| CheckedByHandler, span: spans::range_stream,
-                while_withdrawn: |range| if range.serializable { ServedIfIntact } else { Explained };
+                relay: |_| Relay::Read, while_withdrawn: |_| Waits;
         }
         // Here and in `LeaseKeepAlive`, the handler audits each request on the stream.
         "etcdserverpb.Watch" {
             "Watch" at "/v3/watch": bidi_stream(()) => watch::watch,
                 audit: |_| only_denials(),
                 needs: |_| CheckedByHandler,
-                while_withdrawn: |_| Explained;
+                relay: |_| Relay::ByHandler, while_withdrawn: |_| Resumed;
         }
         "etcdserverpb.Lease" {
             "LeaseKeepAlive" at "/v3/lease/keepalive": bidi_stream(()) => lease::keep_alive,
                 audit: |_| only_denials(),
                 needs: |_| CheckedByHandler,
-                while_withdrawn: |_| Served;
+                relay: |_| Relay::ByHandler, while_withdrawn: |_| Served;
             "LeaseGrant" at "/v3/lease/grant": unary(pb::LeaseGrantRequest) => lease::grant,
                 audit: |grant| subjects::lease(grant.id).with("ttl", grant.ttl.to_string()),
                 needs: |_| User(CaughtUp), span: spans::lease_grant;
@@ -149,19 +152,19 @@ methods! {
             "LeaseTimeToLive" at "/v3/lease/timetolive" | "/v3/kv/lease/timetolive":
                 unary(pb::LeaseTimeToLiveRequest) => lease::time_to_live,
                 audit: subjects::time_to_live,
-                needs: |_| User(Current);
+                needs: |_| User(Current), relay: |_| Relay::Read;
             "LeaseLeases" at "/v3/lease/leases" | "/v3/kv/lease/leases":
                 unary(pb::LeaseLeasesRequest) => lease::leases,
                 audit: |_| only_denials(),
                 needs: |_| User(Current),
-                while_withdrawn: |_| Explained;
+                relay: |_| Relay::Read, while_withdrawn: |_| Explained;
         }
     }
     rare {
         "v3lockpb.Lock" {
             "Lock" at "/v3/lock/lock": unary(v3lockpb::LockRequest) => lock::lock,
                 audit: |lock| subjects::lock(&lock.name, lock.lease),
-                needs: |_| CheckedByHandler, is_write: |_| true;
+                needs: |_| CheckedByHandler, is_write: |_| true, relay: |_| Relay::Lock;
             "Unlock" at "/v3/lock/unlock": unary(v3lockpb::UnlockRequest) => lock::unlock,
                 audit: |unlock| subjects::deletion(std::slice::from_ref(&unlock.key)),
                 needs: |_| CheckedByHandler;
@@ -170,7 +173,7 @@ methods! {
             "Campaign" at "/v3/election/campaign":
                 unary(v3electionpb::CampaignRequest) => election::campaign,
                 audit: |campaign| subjects::lock(&campaign.name, campaign.lease),
-                needs: |_| CheckedByHandler, is_write: |_| true;
+                needs: |_| CheckedByHandler, is_write: |_| true, relay: |_| Relay::Lock;
             "Proclaim" at "/v3/election/proclaim":
                 unary(v3electionpb::ProclaimRequest) => election::proclaim,
                 audit: |proclaim| subjects::proclaim(proclaim.leader.as_ref()),
@@ -178,12 +181,12 @@ methods! {
             "Leader" at "/v3/election/leader":
                 unary(v3electionpb::LeaderRequest) => election::leader,
                 audit: |leader| subjects::election(&leader.name),
-                needs: |_| CheckedByHandler;
+                needs: |_| CheckedByHandler, relay: |_| Relay::Read;
             "Observe" at "/v3/election/observe":
                 lasting_server_stream(v3electionpb::LeaderRequest) => election::observe,
                 audit: |observe| subjects::election(&observe.name),
                 needs: |_| CheckedByHandler,
-                while_withdrawn: |_| Explained;
+                relay: |_| Relay::Never, while_withdrawn: |_| Waits;
             "Resign" at "/v3/election/resign":
                 unary(v3electionpb::ResignRequest) => election::resign,
                 audit: |resign| subjects::resign(resign.leader.as_ref()),
@@ -195,28 +198,29 @@ methods! {
                 audit: |add| subjects::member(0, &add.peer_urls),
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
                 check_encoded: cluster::check_encoded_urls,
-                while_withdrawn: |_| NotExecutedByFollower;
+                relay: |_| Relay::Never, while_withdrawn: |_| NotExecutedByFollower;
             "MemberRemove" at "/v3/cluster/member/remove":
                 unary_with_options(pb::MemberRemoveRequest) => cluster::remove,
                 audit: |remove| subjects::member(remove.id, &[]),
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
-                while_withdrawn: |_| NotExecutedByFollower;
+                relay: |_| Relay::Never, while_withdrawn: |_| NotExecutedByFollower;
             "MemberUpdate" at "/v3/cluster/member/update":
                 unary_with_options(pb::MemberUpdateRequest) => cluster::update,
                 audit: |update| subjects::member(update.id, &update.peer_urls),
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
                 check_encoded: cluster::check_encoded_urls,
-                while_withdrawn: |_| NotExecutedByFollower;
+                relay: |_| Relay::Never, while_withdrawn: |_| NotExecutedByFollower;
             "MemberList" [diagnosis] at "/v3/cluster/member/list":
                 unary(pb::MemberListRequest) => cluster::list,
                 audit: |_| only_denials(),
                 needs: |list| User(if list.linearizable { Current } else { Own }),
+                relay: |_| Relay::Never,
                 while_withdrawn: |list| if list.linearizable { Explained } else { Served };
             "MemberPromote" at "/v3/cluster/member/promote":
                 unary_with_options(pb::MemberPromoteRequest) => cluster::promote,
                 audit: |promote| subjects::member(promote.id, &[]),
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
-                while_withdrawn: |_| NotExecutedByFollower;
+                relay: |_| Relay::Never, while_withdrawn: |_| NotExecutedByFollower;
         }
         "etcdserverpb.Maintenance" {
             "Alarm" at "/v3/maintenance/alarm": unary(pb::AlarmRequest) => maintenance::alarm,
@@ -225,40 +229,40 @@ methods! {
                     AlarmAction::Get => User(Current),
                     _ => Root(Current),
                 },
-                is_write: |alarm| alarm.action() != AlarmAction::Get;
+                is_write: |alarm| alarm.action() != AlarmAction::Get, relay: |_| Relay::Never;
             "Status" [diagnosis] at "/v3/maintenance/status":
                 unary_with_options(pb::StatusRequest) => maintenance::status,
                 audit: |_| only_denials(),
                 needs: |_| User(Own), served_by_learner: |_| true,
-                while_withdrawn: |_| Served;
+                relay: |_| Relay::Never, while_withdrawn: |_| Served;
             "Defragment" at "/v3/maintenance/defragment":
                 unary(pb::DefragmentRequest) => maintenance::defragment,
                 audit: |_| always().essential(),
                 needs: |_| Root(Own),
-                while_withdrawn: |_| Served;
+                relay: |_| Relay::Never, while_withdrawn: |_| Served;
             "Hash" at "/v3/maintenance/hash": unary(pb::HashRequest) => maintenance::hash,
                 audit: |_| only_denials(),
                 needs: |_| Root(Own),
-                while_withdrawn: |_| Served;
+                relay: |_| Relay::Never, while_withdrawn: |_| Served;
             "HashKV" at "/v3/maintenance/hashkv": unary(pb::HashKvRequest) => maintenance::hash_kv,
                 audit: |_| only_denials(),
                 needs: |_| Root(Own), served_by_learner: |_| true,
-                while_withdrawn: |_| Served;
+                relay: |_| Relay::Never, while_withdrawn: |_| Served;
             "Snapshot" at "/v3/maintenance/snapshot":
                 server_stream(pb::SnapshotRequest) => maintenance::snapshot,
                 audit: |_| subjects::snapshot(),
                 needs: |_| maintenance::SNAPSHOT_NEEDS, served_by_learner: |_| true,
-                while_withdrawn: |_| Served;
+                relay: |_| Relay::Never, while_withdrawn: |_| Served;
             // Only the leader transfers its leadership, and one that was replaced has none to transfer.
             "MoveLeader" at "/v3/maintenance/transfer-leadership":
                 unary(pb::MoveLeaderRequest) => maintenance::move_leader,
                 audit: |transfer| subjects::member(transfer.target_id, &[]).essential(),
                 needs: |_| Root(Own),
-                while_withdrawn: |_| Served;
+                relay: |_| Relay::Never, while_withdrawn: |_| Served;
             "Downgrade" at "/v3/maintenance/downgrade":
                 unary(pb::DowngradeRequest) => maintenance::downgrade,
                 audit: subjects::downgrade,
-                needs: |_| Root(Current);
+                needs: |_| Root(Current), relay: |_| Relay::Never;
         }
         "etcdserverpb.Auth" {
             "AuthStatus" at "/v3/auth/status": unary(pb::AuthStatusRequest) => auth::status,
@@ -267,7 +271,7 @@ methods! {
             "Authenticate" at "/v3/auth/authenticate":
                 unary(pb::AuthenticateRequest) => auth::authenticate,
                 audit: |login| subjects::user(&login.name).essential(),
-                needs: |_| Nothing, waits_for_election: true;
+                needs: |_| Nothing, waits_for_election: true, relay: |_| Relay::Password;
             "AuthEnable" at "/v3/auth/enable":
                 unary(pb::AuthEnableRequest) => auth::enable,
                 audit: |_| always(),
@@ -279,7 +283,7 @@ methods! {
             "UserAdd" at "/v3/auth/user/add":
                 unary(pb::AuthUserAddRequest) => auth::user_add,
                 audit: |add| subjects::user(&add.name),
-                needs: |_| CheckedByHandler;
+                needs: |_| CheckedByHandler, relay: |_| Relay::Password;
             "UserGet" at "/v3/auth/user/get":
                 unary(pb::AuthUserGetRequest) => auth::user_get,
                 audit: |_| only_denials(),
@@ -295,7 +299,7 @@ methods! {
             "UserChangePassword" at "/v3/auth/user/changepw":
                 unary(pb::AuthUserChangePasswordRequest) => auth::user_change_password,
                 audit: |change| subjects::user(&change.name),
-                needs: |_| CheckedByHandler;
+                needs: |_| CheckedByHandler, relay: |_| Relay::Password;
             "UserGrantRole" at "/v3/auth/user/grant":
                 unary(pb::AuthUserGrantRoleRequest) => auth::user_grant_role,
                 audit: |grant| subjects::user(&grant.user).with("role", &grant.role),
@@ -333,22 +337,23 @@ methods! {
             "Usage": unary(::usage::Request) => usage::report,
                 audit: |_| subjects::any_keys().essential(),
                 needs: |_| Root(Own), served_by_learner: |_| true,
-                while_withdrawn: |_| Served;
+                relay: |_| Relay::Never, while_withdrawn: |_| Served;
         }
         "quorate.Health" {
             "Report" [diagnosis]: unary(health::Request) => maintenance::health_report,
                 audit: |_| only_denials(),
-                needs: |_| User(Own), served_by_learner: |_| true, while_withdrawn: |_| Served;
+                needs: |_| User(Own), served_by_learner: |_| true,
+                relay: |_| Relay::Never, while_withdrawn: |_| Served;
         }
         "grpc.health.v1.Health" {
             "Check": unary(HealthCheckRequest) => maintenance::health_check,
                 audit: |_| only_denials(),
                 needs: |_| Nothing,
-                while_withdrawn: |_| Served;
+                relay: |_| Relay::Never, while_withdrawn: |_| Served;
             "List": unary(HealthListRequest) => maintenance::health_list,
                 audit: |_| only_denials(),
                 needs: |_| Nothing,
-                while_withdrawn: |_| Served;
+                relay: |_| Relay::Never, while_withdrawn: |_| Served;
             "Watch": server_stream(HealthCheckRequest) => maintenance::health_watch,
                 audit: |_| only_denials(),
                 needs: |_| Nothing, always_admitted: true;

@@ -4,9 +4,9 @@
 //! creates and lists the parts. No part refers to it, and a component receives the parts that it uses.
 
 pub(crate) mod cold_reads;
+pub(crate) mod due;
 pub(crate) mod locks;
 pub(crate) mod read_turns;
-pub(crate) mod relay;
 
 use std::sync::{Arc, OnceLock};
 
@@ -28,6 +28,9 @@ use crate::shared::locks::Locks;
 /// several. The lines of further ones have the effect `unknown`.
 pub const CANCELLED_CHANGES_MAX: usize = 10_000;
 
+/// Further tunnels wait. Their handshakes share a thread of the peer with the requests of all members.
+const OPENING_TUNNELS_MAX: usize = 8;
+
 /// The parts of the client port that a member has once. Each of its contexts must get the same value.
 pub struct Shared {
     pub(crate) limits: Arc<LimitCounts>,
@@ -45,6 +48,8 @@ pub struct Shared {
     /// Held while the watchers of a large stream are removed.
     pub(crate) removing_watchers: Mutex<()>,
     pub(crate) cancelled_changes: Arc<Semaphore>,
+    /// One permit for each tunnel to a peer that is being opened.
+    pub(crate) opening_tunnels: Semaphore,
     /// The metrics that these parts have declared.
     pub(crate) own_metrics: Registry,
     /// All metrics of the member, from the first scrape on.
@@ -80,6 +85,7 @@ impl Shared {
             granting: Arc::default(),
             removing_watchers: Mutex::default(),
             cancelled_changes: Arc::new(Semaphore::new(CANCELLED_CHANGES_MAX)),
+            opening_tunnels: Semaphore::new(OPENING_TUNNELS_MAX),
             own_metrics: registry,
             all_metrics: OnceLock::new(),
         }

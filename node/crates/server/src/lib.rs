@@ -50,9 +50,11 @@ pub use self::metrics::process::{count_dropped_log_lines, observe_log};
 pub use health::signs::LogOutput;
 pub use loops::raft_client::RaftClient;
 pub use member::{Member, from_mvcc};
+pub use peers::relay::{AcceptedTunnel, RelayedClient};
 pub use platform::{ColdRead, give_way, without_disk};
 pub use quorum::TEST_DISKS_METADATA;
-pub use rafthttp::logging_slow_transfer;
+pub use rafthttp::{Duplex, logging_slow_transfer};
+pub use raftpb::MemberId;
 
 // For `quorate reference limits`.
 pub use loops::raft_client::WAITERS_MAX;

@@ -439,6 +439,7 @@ fn start_applier(
     let (no_space, no_space_replies) = tokio::sync::mpsc::unbounded_channel();
     let applier_loop = ApplierLoop {
         applier,
+        health: shared.health.clone(),
         snapshots,
         v2_keys,
         publisher: Publisher::new(
@@ -607,6 +608,7 @@ fn create_member(
         verified_tokens: VerifiedTokens::default(),
         checkpointing: tokio::sync::RwLock::default(),
         caught_up_with: 0.into(),
+        tunnels: Default::default(),
         repair_transfers: Mutex::default(),
         disk,
     });

@@ -79,7 +79,7 @@ pub(crate) fn of_answer(name: &str, answer: &Answer) -> Vec<ClusterFinding> {
             "member_withdrawn",
             Some(answer.member),
             format!("{name} {} until it has recovered", Fault::Withdrawn),
-            "remove the cause; the member returns by itself, and clients that have no other endpoint fail until then",
+            "remove the cause; the member returns by itself; until then it relays calls if it reaches a Quorate peer, and otherwise clients without another endpoint wait",
         ));
     }
     findings

@@ -1,6 +1,8 @@
 //! Members that are half alive: their verdict, what their clients get, and the leases of the others.
 //! `make bench-faults` has the same with etcd's Go client, and with faults of the network.
 
+mod relay;
+
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
@@ -8,8 +10,6 @@ use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::watch_client::WatchClient;
 use api::health::health_check_response::ServingStatus;
 use api::health::{HealthCheckRequest, HealthCheckResponse};
-use api::v3lockpb::LockRequest;
-use api::v3lockpb::lock_client::LockClient;
 use futures::StreamExt as _;
 use pb::watch_request::RequestUnion;
 use testkit::{
@@ -96,10 +96,18 @@ fn renew(member: &Member, id: i64) -> Result<i64, tonic::Status> {
     })
 }
 
+fn create_watch(start_revision: i64) -> pb::WatchRequest {
+    let create = pb::WatchCreateRequest {
+        key: "watched".into(),
+        start_revision,
+        prev_kv: true,
+        ..Default::default()
+    };
+    pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
+}
+
 fn watch(member: &Member) -> Streaming<pb::WatchResponse> {
-    let create = pb::WatchCreateRequest { key: "watched".into(), ..Default::default() };
-    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let requests = futures::stream::iter([request]).chain(futures::stream::pending());
+    let requests = futures::stream::iter([create_watch(0)]).chain(futures::stream::pending());
     let mut watches = WatchClient::new(channel(&member.endpoint()));
     runtime().block_on(async {
         let mut responses = watches.watch(requests).await.expect("it opens").into_inner();
@@ -108,9 +116,50 @@ fn watch(member: &Member) -> Streaming<pb::WatchResponse> {
     })
 }
 
-/// Its peers are etcd, which knows nothing of verdicts.
+/// The next response of a stream that must stay open.
+fn next(events: &mut Streaming<pb::WatchResponse>) -> pb::WatchResponse {
+    let next = runtime().block_on(async { tokio::time::timeout(TIMEOUT, events.message()).await });
+    next.expect("a response in time").expect("no error").expect("the stream is open")
+}
+
+/// A connection with the metadata of etcd's Go client, but without its repetitions.
+async fn as_go_client(member: &Member) -> client::Connection {
+    let security = client::Security::default();
+    let endpoint = member.endpoint();
+    let opened = client::Connection::open_as_go_client(&endpoint, &security, TIMEOUT);
+    opened.await.expect("it listens")
+}
+
+fn compact_all(member: &Member) -> i64 {
+    let revision = member.etcdctl().json(&["get", "k"])["header"]["revision"].as_i64();
+    let revision = revision.expect("a revision");
+    member.etcdctl().ok(&["compact", &revision.to_string(), "--command-timeout=30s"]);
+    revision
+}
+
+/// Creates a watch as etcd's Go client does after each error, and returns its first response.
+async fn resume_watch(member: &Member, mut start_revision: i64) -> pb::WatchResponse {
+    loop {
+        let mut connection = as_go_client(member).await;
+        if let Ok(mut stream) = connection.exchange("/etcdserverpb.Watch/Watch").await {
+            let _ = stream.send(&create_watch(start_revision));
+            while let Ok(Some(response)) = stream.next::<pb::WatchResponse>().await {
+                if response.canceled || !response.events.is_empty() {
+                    return response;
+                }
+                if !response.created {
+                    start_revision = response.header.expect("a header").revision + 1;
+                }
+            }
+        }
+        // The pause of that client.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Its peers are etcd, which accepts no relayed calls.
 #[test]
-fn a_member_whose_disk_hangs_sends_its_clients_away_and_returns() {
+fn a_member_without_a_relay_sends_only_go_clients_away_and_returns() {
     let spec = Spec { kinds: vec![Kind::Etcd, Kind::Quorate, Kind::Etcd], flags: Vec::new() };
     let Some((cluster, delays)) = start(&spec) else {
         return report_skipped_test("withdrawal", MISSING);
@@ -121,21 +170,37 @@ fn a_member_whose_disk_hangs_sends_its_clients_away_and_returns() {
     let lease = grant(sick, 300);
     assert_eq!(renew(sick, lease).expect("it serves"), 300);
     let mut events = watch(sick);
+    let mut go_events = runtime().block_on(async {
+        let mut go = as_go_client(sick).await;
+        let mut stream = go.exchange("/etcdserverpb.Watch/Watch").await.expect("it opens");
+        stream.send(&create_watch(0)).expect("it is open");
+        stream.next::<pb::WatchResponse>().await.expect("the watch is created");
+        stream
+    });
+    put(sick, "other").expect("it serves");
+    let quiet_until = compact_all(sick);
 
     delays[1].set(HANGS);
     put(healthy, "watched").expect("the others are a quorum");
-    let ended = runtime().block_on(async { tokio::time::timeout(TIMEOUT, events.message()).await });
-    assert_eq!(ended.expect("the stream ends").expect_err("no event").code(), Code::Unavailable);
+    let last = runtime().block_on(go_events.next::<pb::WatchResponse>());
+    let progress = last.expect("no error").expect("a progress notification");
+    assert_eq!(progress.header.expect("a header").revision, quiet_until);
+    let ended = runtime().block_on(go_events.next::<pb::WatchResponse>());
+    assert!(ended.expect_err("no event").is(&api::Error::Withdrawn));
     wait_for_finding(sick, "DiskHangs");
 
-    let rejected = put(sick, "rejected").expect_err("it has withdrawn");
-    assert_eq!(rejected.code(), Code::Unavailable);
-    assert_eq!(rejected.message(), api::Error::NotExecuted.text());
-    let rejected = count(sick, "before", false).expect_err("it has withdrawn");
-    assert_eq!(rejected.message(), api::Error::Withdrawn.text());
-    let mut leases = LeaseClient::new(channel(&sick.endpoint()));
-    let listed = runtime().block_on(leases.lease_leases(pb::LeaseLeasesRequest {}));
-    assert_eq!(listed.expect_err("it has withdrawn").message(), api::Error::Withdrawn.text());
+    runtime().block_on(async {
+        let put = pb::PutRequest { key: "rejected".into(), ..Default::default() };
+        let mut go = as_go_client(sick).await;
+        let began = Instant::now();
+        let rejected = go.unary::<pb::PutResponse>("/etcdserverpb.KV/Put", &put).await;
+        assert!(rejected.expect_err("it has withdrawn").is(&api::Error::NotExecuted));
+        // The client's 100 attempts must outlast the request timeout.
+        assert!(began.elapsed() >= Duration::from_millis(70));
+        let path = "/etcdserverpb.Lease/LeaseLeases";
+        let listed = go.unary::<pb::LeaseLeasesResponse>(path, &pb::LeaseLeasesRequest {}).await;
+        assert!(listed.expect_err("it has withdrawn").is(&api::Error::Withdrawn));
+    });
     assert_probe(sick, "/health", 503, "DiskHangs");
     assert_probe(sick, "/readyz", 503, "DiskHangs");
     assert_probe(sick, "/livez", 200, "ok");
@@ -147,7 +212,24 @@ fn a_member_whose_disk_hangs_sends_its_clients_away_and_returns() {
     let error = crate::status_errors::errors(sick, &[]).concat();
     assert!(error.starts_with("DiskHangs: ") && error.contains("replace the disk"), "{error}");
 
-    delays[1].set(Duration::ZERO);
+    put(healthy, "other").expect("the others are a quorum");
+    put(healthy, "other").expect("the others are a quorum");
+    compact_all(healthy);
+    std::thread::scope(|scope| {
+        let resumed = scope.spawn(|| runtime().block_on(resume_watch(sick, quiet_until + 1)));
+        let refused = r#"grpc_server_handled_total{grpc_code="Unavailable",grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"}"#;
+        eventually("attempts to resume", TIMEOUT, || {
+            let count = metric(&sick.endpoint(), refused);
+            if count > 2.0 { Ok(()) } else { Err(count.to_string()) }
+        });
+        let waiting = scope.spawn(|| put(sick, "waiting"));
+        wait_for_metric(sick, "etcd_server_proposals_pending", 1.0);
+        delays[1].set(Duration::ZERO);
+        waiting.join().expect("no panic").expect("other clients wait, as with etcd");
+        let resumed = resumed.join().expect("no panic");
+        assert_eq!(resumed.events.len(), 1, "the compaction has waited: {resumed:?}");
+    });
+    assert_eq!(next(&mut events).events.len(), 1);
     wait_for_metric(sick, "quorate_withdrawn", 0.0);
     put(sick, "after").expect("it has returned");
     assert_eq!(count(sick, "rejected", false).expect("it has returned"), 0);
@@ -210,43 +292,11 @@ fn a_deleted_user_renews_no_lease_at_a_member_that_has_withdrawn() {
         delays[2].set(HANGS);
         root.ok(&["put", "k", "v"]);
         wait_for_metric(sick, "quorate_withdrawn", 1.0);
-        if leader == Kind::Quorate {
-            eventually("a renewal", TIMEOUT, || renew().map_err(|error| error.to_string()));
-        }
+        renew().expect("it is relayed");
         root.ok(&["user", "delete", "user"]);
-        assert_eq!(renew().expect_err("the user is deleted").code(), Code::Unavailable);
+        assert_eq!(renew().expect_err("the user is deleted").code(), Code::Unauthenticated);
         delays[2].set(Duration::ZERO);
     }
-}
-
-#[test]
-fn a_call_that_waits_for_a_lock_ends_when_its_member_withdraws() {
-    let Some((cluster, delays)) = start(&Spec::of(Kind::Quorate, 3)) else {
-        return report_skipped_test("withdrawal_with_lock", MISSING);
-    };
-    let lock = |member: &Member| {
-        let request = LockRequest { name: "lock".into(), lease: grant(member, 300) };
-        let mut locks = LockClient::new(channel(&member.endpoint()));
-        runtime().spawn(async move { locks.lock(request).await })
-    };
-    let leader = &cluster.members[0];
-    let wait_for_keys = |wanted: usize| {
-        eventually("the keys of the lock", TIMEOUT, || {
-            let keys = leader.etcdctl().ok(&["get", "--prefix", "--keys-only", "lock/"]);
-            if keys.matches("lock/").count() == wanted { Ok(()) } else { Err(keys) }
-        });
-    };
-    runtime().block_on(lock(leader)).expect("no panic").expect("the lock is free");
-    let waiter = lock(&cluster.members[1]);
-    wait_for_keys(2);
-    assert_eq!(count(&cluster.members[1], "absent", false).expect("it has caught up"), 0);
-    delays[1].set(HANGS);
-    put(leader, "k").expect("the others are a quorum");
-    let ended = runtime().block_on(async { tokio::time::timeout(TIMEOUT, waiter).await });
-    let error = ended.expect("the call ends").expect("no panic").expect_err("the lock is held");
-    assert_eq!(error.code(), Code::Unavailable);
-    wait_for_keys(1);
-    delays[1].set(Duration::ZERO);
 }
 
 #[test]
@@ -319,7 +369,7 @@ fn without_auto_withdraw_a_sick_member_has_a_verdict_and_keeps_its_clients() {
 
 /// It still applies entries, and answers reads within the time of a stall.
 #[test]
-fn a_leader_that_alone_is_slow_hands_over_once() {
+fn a_leader_that_alone_is_slow_hands_over_once_and_extends_no_lease() {
     let Some((cluster, delays)) = start(&Spec::of(Kind::Quorate, 3)) else {
         return report_skipped_test("slow_leader_hands_over", MISSING);
     };
@@ -327,12 +377,21 @@ fn a_leader_that_alone_is_slow_hands_over_once() {
     let changes = || metric(&healthy, "etcd_server_leader_changes_seen_total");
     put(&cluster.members[1], "before").expect("it serves");
     let before = changes();
+    let lease = grant(&cluster.members[1], 300);
+    let granted = Instant::now();
     delays[0].set(Duration::from_millis(1200));
     let load = Load::start(&cluster.endpoints()[1..], "load", 1);
     wait_for_finding(&cluster.members[0], "DiskSlow");
     wait_for_metric(&cluster.members[0], "etcd_server_is_leader", 0.0);
     load.writers.wait_for_more(100, TIMEOUT);
     assert_eq!(changes(), before + 1.0);
+    eventually("the time of the lease before the hand-over", Duration::from_secs(10), || {
+        let left_max = 300 - granted.elapsed().as_secs().cast_signed() + 1;
+        let known =
+            cluster.members[1].etcdctl().json(&["lease", "timetolive", &format!("{lease:x}")]);
+        let left = known["ttl"].as_i64().expect("a number");
+        if (left_max - 30..=left_max).contains(&left) { Ok(()) } else { Err(format!("{known}")) }
+    });
     delays[0].set(Duration::ZERO);
     load.finish();
 }

@@ -3,9 +3,10 @@
 use super::*;
 
 const BOTH_SERVE: Peers = Peers { serving: 2, ..NONE_BETTER };
+const ONE_RELAYS: Peers = Peers { relay: Some(2), ..BOTH_SERVE };
 const BOTH_SILENT: Peers = Peers { silent: 2, ..NONE_BETTER };
 const NONE_BETTER: Peers =
-    Peers { voters: 3, serving: 0, silent: 0, down: 0, leader_serves: false };
+    Peers { voters: 3, serving: 0, silent: 0, down: 0, leader_serves: false, relay: None };
 
 struct Member {
     monitor: Monitor,
@@ -139,8 +140,80 @@ fn the_end_of_a_long_election_is_no_reason_to_withdraw() {
 }
 
 #[test]
-fn a_member_returns_at_once_and_after_each_relapse_later() {
+fn peers_that_learn_of_an_election_first_are_no_reason_to_withdraw() {
+    let mut member = Member::stalled(false, NONE_BETTER);
+    member.monitor.peers_checked(ONE_RELAYS);
+    assert_eq!(member.monitor.service(), Service::Serving);
+    member.monitor.sample(member.sample);
+    assert_eq!(member.monitor.service(), Service::Serving);
+    member.monitor.read_served();
+    member.run(PEERS_SERVE_MIN);
+    assert_eq!(member.monitor.service(), Service::Serving);
+}
+
+#[test]
+fn a_member_rejects_calls_only_while_its_read_waits() {
     let mut member = Member::stalled(true, BOTH_SERVE);
+    assert_eq!(member.monitor.service(), Service::Withdrawn);
+    // Each read needs longer than a stall, as with syncs of three seconds.
+    for _ in 0..20 {
+        member.monitor.read_served();
+        assert_eq!(member.monitor.service(), Service::Serving);
+        assert!(member.monitor.begins_read());
+        for _ in 1..READ_TIMED_OUT {
+            member.run(1);
+            assert_eq!(member.monitor.service(), Service::Serving);
+        }
+    }
+    member.run(1);
+    assert_eq!(member.monitor.service(), Service::Withdrawn);
+}
+
+#[test]
+fn a_slow_or_damaged_member_relays_and_rejects_nothing() {
+    let mut member = Member { peers: ONE_RELAYS, ..Member::healthy() };
+    member.write(SLOW_SCORE + 2, 11);
+    assert_eq!(member.verdict(), (Service::Relaying, vec![Cause::DiskSlow]));
+    assert_eq!(member.monitor.relay(), Some(2));
+    member.write(3, 0);
+    assert_eq!(member.verdict(), (Service::Serving, vec![]));
+
+    member.sample.is_damaged = true;
+    member.run(2);
+    assert_eq!(member.verdict(), (Service::Relaying, vec![]));
+}
+
+#[test]
+fn the_relay_follows_its_peers_and_outlasts_one_failed_check() {
+    let mut member = Member::stalled(true, ONE_RELAYS);
+    let other = Peers { relay: Some(3), ..BOTH_SERVE };
+    for (peers, relay) in
+        [(BOTH_SERVE, Some(2)), (other, Some(3)), (BOTH_SERVE, Some(3)), (BOTH_SERVE, None)]
+    {
+        member.peers = peers;
+        member.run(1);
+        assert_eq!(member.monitor.relay(), relay, "{peers:?}");
+    }
+}
+
+#[test]
+fn a_slow_leader_stays_after_many_changes_of_the_leader() {
+    let mut member = Member::healthy();
+    member.write(SLOW_SCORE + 1, 11);
+    let mut hand_overs = 0;
+    for _ in 0..10 * RECENT_LEADER_SAMPLES {
+        if member.monitor.is_slower_than_peers(true) {
+            member.sample.leader_changes += 1;
+            hand_overs += 1;
+        }
+        member.write(1, 11);
+    }
+    assert!((10..10 + RECENT_LEADERS_MAX).contains(&hand_overs), "{hand_overs}");
+}
+
+#[test]
+fn a_relay_ends_at_once_and_after_each_relapse_later() {
+    let mut member = Member::stalled(true, ONE_RELAYS);
     let mut waits = Vec::new();
     for healthy in [1, 1, 1, 1, RELAPSE_WINDOW, 0] {
         waits.push(member.samples_until_return());
@@ -152,17 +225,17 @@ fn a_member_returns_at_once_and_after_each_relapse_later() {
 }
 
 #[test]
-fn an_unstable_member_returns_as_soon_as_it_is_needed() {
-    for peers in [Peers { serving: 1, ..NONE_BETTER }, BOTH_SILENT] {
-        let mut member = Member::stalled(true, BOTH_SERVE);
+fn an_unstable_member_returns_when_no_peer_accepts_its_calls() {
+    for peers in [BOTH_SERVE, BOTH_SILENT] {
+        let mut member = Member::stalled(true, ONE_RELAYS);
         member.samples_until_return();
         member.serves_reads = false;
         member.run(READ_PAUSE + READ_STALLED);
         member.serves_reads = true;
         member.run(1);
-        assert_eq!(member.verdict(), (Service::Withdrawn, vec![Cause::Unstable]));
+        assert_eq!(member.verdict(), (Service::Relaying, vec![Cause::Unstable]));
         member.peers = peers;
-        member.run(1);
+        member.run(2);
         assert_eq!(member.verdict(), (Service::Serving, vec![]));
     }
 }

@@ -33,7 +33,7 @@ pub(crate) async fn wait_for_start(
         return tokio::select! {
             biased;
             result = published => result,
-            error = withdrawal::during_start(context) => Err(error),
+            error = withdrawal::during_start(context, call) => Err(error),
         };
     }
     if has_no_data(context) {
@@ -74,10 +74,15 @@ pub(crate) fn admit(
     if !learner_may && context.member.state.get().is_learner() {
         return Err(api::Error::NotSupportedForLearner);
     }
-    if call.require_leader && context.member.progress.leader() == 0 {
+    if call.require_leader && has_no_leader(context) {
         return Err(no_leader(context));
     }
     Ok(())
+}
+
+/// A member that relays its calls has the leader of its peer.
+fn has_no_leader(context: &Context) -> bool {
+    context.member.progress.leader() == 0 && context.member.health.relay().is_none()
 }
 
 /// With `hasleader`, delays a call while an election is in progress: the clients of a leader that
@@ -85,7 +90,7 @@ pub(crate) fn admit(
 pub(crate) async fn wait_for_election(context: &Context, call: &CallInfo) {
     let member = &context.member;
     if call.require_leader
-        && member.progress.leader() == 0
+        && has_no_leader(context)
         && let Some(lost) = member.progress.leader_lost_at()
     {
         let deadline = lost + ELECTION_TIMEOUTS * member.config.raft.election_timeout();
@@ -104,7 +109,7 @@ pub(crate) async fn leader_lost(context: &Context) -> Status {
             return api::Error::Stopped.into();
         }
         let found = leadership.wait_for(|soft| soft.leader.is_some());
-        if tokio::time::timeout(time_limit, found).await.is_err() {
+        if tokio::time::timeout(time_limit, found).await.is_err() && has_no_leader(context) {
             return no_leader(context).into();
         }
     }

@@ -79,8 +79,8 @@ impl AuditedCall {
             id,
             credentials: call.credentials.clone(),
             user: id.and_then(|_| context.member.user_of(&call.credentials)),
-            certificate: call.certificate.clone(),
-            remote: call.remote,
+            certificate: call.origin.certificate.clone(),
+            remote: call.origin.remote,
             stage: Stage::Received,
         })
     }
@@ -115,6 +115,11 @@ impl AuditedCall {
         }
         self.stage = Stage::Running;
         Ok(())
+    }
+
+    /// Ends the call without a line, because the peer that executes it writes one.
+    pub(crate) fn leave_to_peer(mut self: Box<Self>) {
+        self.stage = Stage::Ended;
     }
 
     /// Whether the handler must be run with [`AuditedCall::finish`]. A call that waits for a lock must

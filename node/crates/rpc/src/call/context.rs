@@ -9,14 +9,14 @@ use server::member::access::Credentials;
 use server::reconfig_check::digest::Digest;
 use server::{Member, RaftClient};
 use telemetry::trace::Span;
-use tls::Remote;
 
 use crate::config::Config;
 use crate::observation::client_usage::{Caller, Chosen, Listed, ThreadUsage};
+use crate::origin::Origin;
 use crate::shared::Shared;
 use crate::shared::cold_reads::ColdReads;
+use crate::shared::due::Due;
 use crate::shared::read_turns::ReadTurns;
-use crate::shared::relay::Due;
 
 /// What all calls of one runtime share.
 pub struct Context {
@@ -32,7 +32,7 @@ pub struct Context {
 }
 
 /// The metadata that every call can have.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct CallInfo {
     /// `hasleader: true`: the call fails when there is no leader.
     pub require_leader: bool,
@@ -40,13 +40,15 @@ pub(crate) struct CallInfo {
     pub credentials: Credentials,
     /// The parent of the spans of its requests.
     pub span: Span,
-    pub remote: Remote,
-    /// For the audit log, also where it does not identify the user; `None` while that is off.
-    pub certificate: Option<Arc<str>>,
+    pub origin: Arc<Origin>,
+    /// Whether it comes from etcd's Go client, which repeats a rejected call.
+    pub is_repeated: bool,
+    /// The end of its `grpc-timeout`.
+    pub deadline: Option<Instant>,
 }
 
 /// The additional metadata of a call that changes the membership, or of the `Status` before one.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct ChangeOptions {
     /// The change is made only if the membership has this digest.
     pub expected: Option<Digest>,
@@ -116,6 +118,6 @@ impl Context {
     }
 
     fn caller(&self, call: &CallInfo) -> Caller {
-        Caller { name: self.member.name_of(&call.credentials), remote: call.remote }
+        Caller { name: self.member.name_of(&call.credentials), remote: call.origin.remote }
     }
 }

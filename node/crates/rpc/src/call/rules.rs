@@ -4,6 +4,7 @@
 use audit::Subject;
 use bytes::Bytes;
 
+use crate::call::relay::Relay;
 use crate::call::withdrawal::WhileWithdrawn;
 use crate::config::Config;
 use crate::limits::LimitCounts;
@@ -16,17 +17,23 @@ pub(crate) struct Rules<Q> {
     pub name: &'static str,
     /// The permission that a request needs. It has no default, so that no method is open by mistake.
     pub needs: fn(&Q) -> Needs,
+    /// `/service/name`
+    pub path: &'static str,
     /// What the audit log has of a request. It has no default, so that no method is left out by mistake.
     pub audit: fn(&Q) -> Subject,
     /// Whether a learner answers a request (etcd `isRPCSupportedForLearner`). Default: no.
     pub served_by_learner: fn(&Q) -> bool,
     /// Whether the call runs on every member, also with `hasleader` and no leader. Default: no.
     pub always_admitted: bool,
-    /// What a request does while the member has withdrawn. Default: it is not executed.
+    /// Whether a sick member passes a request to a peer. Default: once.
+    pub relay: fn(&Q) -> Relay,
+    /// What a request does otherwise while the member has withdrawn. Default: it is not executed.
     pub while_withdrawn: fn(&Q) -> WhileWithdrawn,
     /// Whether a unary call with `hasleader` waits for an election, as lasting streams do. Go clients
     /// log in before they open a stream, and give it up if that fails. Default: no.
     pub waits_for_election: bool,
+    /// Whether it removes history, which the watches of a sick voter may need. Default: no.
+    pub is_compaction: bool,
     /// Whether a request has an effect, and a response that can be too large to be sent. Default: no.
     pub is_write: fn(&Q) -> bool,
     /// Limits the lists in a request that is still protobuf, because their items need much more memory
@@ -42,15 +49,19 @@ impl<Q> Rules<Q> {
     /// The defaults.
     pub(crate) const fn new(
         name: &'static str,
+        path: &'static str,
         needs: fn(&Q) -> Needs,
         audit: fn(&Q) -> Subject,
     ) -> Self {
         Self {
             name,
+            path,
             needs,
             audit,
             served_by_learner: |_| false,
             always_admitted: false,
+            relay: |_| Relay::Once,
+            is_compaction: false,
             while_withdrawn: |_| WhileWithdrawn::NotExecuted,
             waits_for_election: false,
             is_write: |_| false,

@@ -27,7 +27,6 @@ use crate::call::audited;
 use crate::call::context::{CallInfo, Context};
 use crate::call::handled::Deleting;
 use crate::call::stream::{Encode, Responses, Room, Sender};
-use crate::call::withdrawal;
 use crate::limits::memory::LockMemory;
 use crate::status::Status;
 
@@ -163,7 +162,6 @@ pub(crate) async fn observe(
                 result => result,
             },
             status = admission::leader_lost(&context), if call.require_leader => Err(status),
-            status = withdrawal::begun(&context) => Err(status),
             () = sender.closed() => return,
             _ = stopping.wait_for(Option::is_some) => Err(api::Error::Stopped.into()),
         };

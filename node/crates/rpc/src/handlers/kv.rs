@@ -35,6 +35,15 @@ static READ_INLINE_BYTES_MAX: marks::Limit =
 /// Transactions that may visit more keys run on another thread, for the same reason.
 const VISIT_INLINE_KEYS_MAX: usize = 10_000;
 
+/// `etcdctl endpoint health`, installers and the operator read these keys to test one member.
+const PROBE_KEYS: [&[u8]; 2] = [b"health", b"quorate-operator"];
+
+/// Whether a range tests this member. A relayed answer would make a sick voter look healthy, and its
+/// caller would go on to restart another one.
+pub(crate) fn is_probe(request: &pb::RangeRequest) -> bool {
+    request.range_end.is_empty() && PROBE_KEYS.contains(&&request.key[..])
+}
+
 /// `KV.Range`. Its token and its permission are checked in [`read_range_from`].
 pub(crate) async fn range(
     context: Arc<Context>,

@@ -11,6 +11,7 @@ use server::member::access::Credentials;
 use crate::call::admission;
 use crate::call::audited;
 use crate::call::context::{CallInfo, Context};
+use crate::call::relay::{self, Encoded, Relay};
 use crate::call::stream::{Encode, Requests, Responses, Sender};
 use crate::call::withdrawal;
 use crate::observation::spans;
@@ -143,20 +144,46 @@ async fn renew_all(
         };
         let began = Instant::now();
         let _span = call.span.child(|| spans::lease_renew(&request));
-        let renewed = tokio::select! {
-            biased;
-            renewed = renew(context, call, request.id) => renewed.inspect_err(|status| {
-                let subject = || audit::subjects::only_denials().of_lease(request.id);
-                audited::stream_failed(context, call, "LeaseKeepAlive", subject, status);
-            })?,
-            status = withdrawal::renewal_is_late(context) => return Err(status),
-        };
+        let renewed = renew_anywhere(context, call, request).await?;
         if let Some(chosen) = context.choose_for_usage(call, began) {
             let bytes = request.encoded_len() + renewed.encoded_len();
             chosen.count("LeaseRenew", None, bytes, began.elapsed());
         }
         if !sender.message(&renewed).await {
             return Ok(());
+        }
+    }
+}
+
+/// Renews a lease here, or at the peer to which this member relays. A renewal may arrive twice.
+async fn renew_anywhere(
+    context: &Arc<Context>,
+    call: &CallInfo,
+    request: pb::LeaseKeepAliveRequest,
+) -> Result<pb::LeaseKeepAliveResponse, Status> {
+    const PATH: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+    loop {
+        let relay_begins = relay::begins(context);
+        if relay::peer_for(context, call).is_some() {
+            let encoded = Encoded(request.encode_to_vec().into());
+            // Boxed, so that the tasks of streams stay small.
+            let relayed = Box::pin(relay::unary(context, call, PATH, Relay::Read, &encoded));
+            if let Some(renewed) = relayed.await {
+                return prost::Message::decode(renewed?)
+                    .map_err(|_| Status::undecodable_in_stream());
+            }
+        }
+        let renewed = tokio::select! {
+            biased;
+            renewed = renew(context, call, request.id) => renewed,
+            () = relay_begins => continue,
+            status = withdrawal::renewal_is_late(context, call) => return Err(status),
+        };
+        if !renewed.as_ref().is_err_and(withdrawal::is_interruption) {
+            return renewed.inspect_err(|status| {
+                let subject = || audit::subjects::only_denials().of_lease(request.id);
+                audited::stream_failed(context, call, "LeaseKeepAlive", subject, status);
+            });
         }
     }
 }
@@ -198,7 +225,6 @@ async fn renew(
         attempt(Some(auth.version())).await?
     };
     if renewed == Err(api::Error::AuthOldRevision) {
-        // At a member that has withdrawn, the caller ends this wait with `Unavailable`.
         raft_client.linearizable_read().await?;
         renewed = attempt(None).await?;
     }

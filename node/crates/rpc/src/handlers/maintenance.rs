@@ -14,6 +14,7 @@ use sha2::{Digest as _, Sha256};
 use crate::call::context::{ChangeOptions, Context};
 use crate::call::rules::{Basis, Needs};
 use crate::call::stream::{Encode, Responses, Sender};
+use crate::call::withdrawal;
 use crate::status::Status;
 
 /// Bytes of the file in one message of a snapshot (etcd `snapshotSendBufferSize`); `etcdutl
@@ -317,6 +318,7 @@ pub(crate) async fn health_watch(
     let (sender, responses) = Sender::new(&context.shared.memory, 1, encode);
     let mut stopping = context.member.lifecycle.stopping();
     let mut service = context.member.health.service_changes();
+    let mut relay = context.member.health.relay_changes();
     let mut defragmenting = context.member.committer.defragmenting.subscribe();
     // The stream must not keep the name, which may be as large as a request.
     let is_unknown = !request.service.is_empty();
@@ -336,6 +338,7 @@ pub(crate) async fn health_watch(
                 _ = stopping.wait_for(Option::is_some) => return,
                 Ok(()) = defragmenting.changed() => {}
                 Ok(()) = service.changed() => {}
+                Ok(()) = relay.changed() => {}
             }
         }
     });
@@ -358,7 +361,7 @@ fn health(context: &Context) -> HealthCheckResponse {
     let is_stopped = member.config.features.stop_grpc_service_on_defrag
         && *member.committer.defragmenting.borrow();
     // Not for a cause that all members share: such a client would have no endpoint for its reads.
-    let status = if is_stopped || member.health.service().is_withdrawn() {
+    let status = if is_stopped || withdrawal::is_stuck(context) {
         ServingStatus::NotServing
     } else {
         ServingStatus::Serving

@@ -47,6 +47,7 @@ use super::{kv, lease};
 use crate::call::admission;
 use crate::call::context::Context;
 use crate::call::handled::at_revision;
+use crate::call::relay;
 use crate::call::rules::{Basis, Needs};
 use crate::call::withdrawal;
 use crate::limits::memory::LockMemory;
@@ -87,6 +88,8 @@ struct Acquisition {
     share: Share,
     /// Whether a voter may have run etcd when the call began.
     began_next_to_etcd: bool,
+    /// Whether the client has named the lease, so that the same request finds its key at a peer.
+    may_move: bool,
     _memory: LockMemory,
 }
 
@@ -101,6 +104,7 @@ pub(super) async fn acquire(
     let bytes = name.len() + value.as_ref().map_or(0, Bytes::len);
     let memory =
         LockMemory::for_call(&context.shared.memory.locks, bytes, || is_held(&context, name))?;
+    let may_move = lease != 0;
     let lease = lease_or_new(&context, &credentials, lease).await?;
     let member = &context.member;
     let raft_client = &context.raft_client;
@@ -109,6 +113,7 @@ pub(super) async fn acquire(
     let acquisition = Acquisition {
         share: Share::of(&context.shared.locks.claims, contender.key.clone()),
         began_next_to_etcd: !member.peers.all_voters_run_quorate(),
+        may_move,
         context,
         credentials,
         user,
@@ -165,6 +170,15 @@ impl Acquisition {
                 self.share.grant(created, send);
                 self.withdraw(Instant::now() + WITHDRAW_WAIT).await;
             }
+            Err(status) if self.may_move && withdrawal::is_interruption(&status) => {
+                mark!("waiting lock moves to a peer");
+                // The call begins again and takes the key over, so it keeps its place in the queue.
+                if answer.send(Err(status)).is_ok() {
+                    self.share.leave();
+                } else {
+                    self.withdraw(Instant::now() + WITHDRAW_WAIT).await;
+                }
+            }
             Err(status) => {
                 let deadline = Instant::now() + WITHDRAW_WAIT;
                 let mut withdraw = std::pin::pin!(self.withdraw(deadline));
@@ -180,6 +194,7 @@ impl Acquisition {
 
     async fn contend(&self, answer: &mut Answer) -> Result<Acquired, Status> {
         let contender = &self.contender;
+        let relay_begins = relay::begins(&self.context);
         // Not cancelled with the call: its result is needed to delete the key.
         let (mut acquired, is_alone) = Box::pin(self.enqueue(answer)).await?;
         if is_alone {
@@ -197,7 +212,7 @@ impl Acquisition {
             revision = turn => revision?,
             () = answer.closed() => return Err(api::Error::ContextCanceled.into()),
             // Its key would get the lock without this member noticing, and keep all others waiting.
-            status = withdrawal::begun(&self.context) => return Err(status),
+            () = relay_begins, if self.may_move => return Err(api::Error::Withdrawn.into()),
             _ = stopping.wait_for(Option::is_some) => return Err(api::Error::Stopped.into()),
         };
         // etcd answers `Campaign` with the header from before the wait.

@@ -35,6 +35,11 @@ impl Reader {
         }
     }
 
+    /// The user that the credentials have proved.
+    pub(crate) fn user(&self) -> Option<&str> {
+        self.identity.get().map(|identity| identity.user.as_str())
+    }
+
     /// Whether the credentials have ever proved a user.
     pub(crate) fn has_user(&self) -> bool {
         self.identity.get().is_some()

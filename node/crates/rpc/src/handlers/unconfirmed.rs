@@ -76,6 +76,12 @@ impl Unconfirmed {
         self.added.notify_one();
     }
 
+    /// Whether all watches are confirmed.
+    pub(crate) fn is_empty(&self) -> bool {
+        let batches = self.batches.lock();
+        batches.reading.is_none() && batches.next.is_none()
+    }
+
     /// Whether [`Unconfirmed::check`] has nothing to do.
     pub(crate) fn is_checked(&self) -> bool {
         let Batches { reading, next } = &*self.batches.lock();

@@ -3,32 +3,32 @@
 //! One task for each stream reads requests and sends responses. It takes responses from the
 //! stream's queue only as fast as the client reads; a slow client fills only its own queue. The
 //! task holds no events while it waits, so that the hub can drop them. While the task is idle, the
-//! applier may send events instead (`direct`).
+//! applier may send events instead (`direct`). While this member is sick, the events come from a peer
+//! (`supply`).
 
+mod creator;
 mod direct;
+mod supply;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::watch_request::RequestUnion;
-use bytes::Bytes;
 use failpoint::failpoint;
 use marks::mark;
 use mvcc::watch::{Response, WatchStream, fragments};
-use server::member::access::Credentials;
 use tokio::sync::{Mutex, Notify};
 
+use self::creator::Creator;
 use self::direct::Direct;
+use self::supply::Supply;
 use super::reader::Reader;
 use super::unconfirmed::Unconfirmed;
 use crate::call::admission;
-use crate::call::audited::AuditedCall;
 use crate::call::context::{CallInfo, Context};
 use crate::call::stream::{Encode, Requests, Responses, Room, Sender};
 use crate::call::withdrawal;
-use crate::limits::Limit;
-use crate::observation::spans;
 use crate::shared::cold_reads::without_disk;
 use crate::status::Status;
 
@@ -38,6 +38,11 @@ const RESPONSES_WAITING: usize = 16;
 /// With this many queued answers to requests, the next request is not read yet (etcd
 /// `ctrlStreamBufLen`).
 const ANSWERS_WAITING_MAX: usize = 16;
+
+/// The time for the last progress notifications of a stream that is sent away.
+const FAREWELL_TIME_MAX: Duration = Duration::from_millis(500);
+
+const FAREWELL_POLL: Duration = Duration::from_millis(5);
 
 /// `Watch.Watch`
 pub(crate) async fn watch(
@@ -76,12 +81,22 @@ async fn serve(
     let _listed = context.list_for_usage(&call, &stream);
     let capacity = Notify::new();
     let mut stopping = context.member.lifecycle.stopping();
+    let supply = Supply::new(context, &call, &stream, &reader, &unconfirmed);
+    let creator = Creator {
+        context,
+        call: &call,
+        reader: &reader,
+        unconfirmed: &unconfirmed,
+        stream: &stream,
+        supply: &supply,
+    };
     let result = tokio::select! {
-        result = read_requests(context, &call, &reader, &unconfirmed, &stream, requests, &capacity) => result,
+        result = read_requests(&creator, requests, &capacity) => result,
+        never = supply.run() => match never {},
         result = send_responses(&direct, &reader, &stream, &wake, &capacity, sender) => result,
         status = unconfirmed.confirm() => Err(status),
         status = admission::leader_lost(context), if call.require_leader => Err(status),
-        status = withdrawal::begun(context) => Err(status),
+        status = send_away(context, &call, &stream) => Err(status),
         () = sender.closed() => Ok(()),
         _ = stopping.wait_for(Option::is_some) => Err(api::Error::Stopped.into()),
     };
@@ -89,6 +104,24 @@ async fn serve(
         remove_in_turn(stream, &context.shared.removing_watchers).await;
     }
     result
+}
+
+/// Returns the error with which a member that is stuck ends the stream. The client resumes each watcher
+/// after the last revision that it has seen, which for a quiet one may be compacted. So each first gets a
+/// progress notification.
+async fn send_away(context: &Context, call: &CallInfo, stream: &WatchStream) -> Status {
+    let status = withdrawal::sends_watches_away(context, call).await;
+    let deadline = Instant::now() + FAREWELL_TIME_MAX;
+    let drained = async || {
+        while stream.waiting() > 0 && Instant::now() < deadline {
+            tokio::time::sleep(FAREWELL_POLL).await;
+        }
+    };
+    // A full queue would drop the notifications.
+    drained().await;
+    stream.announce_progress();
+    drained().await;
+    status
 }
 
 /// Removes the watchers of a client that has gone. The streams of a connection end at the same time,
@@ -106,14 +139,11 @@ async fn remove_in_turn(stream: Arc<WatchStream>, turn: &Mutex<()>) {
 
 /// Returns when the client has reset the stream.
 async fn read_requests(
-    context: &Arc<Context>,
-    call: &CallInfo,
-    reader: &Reader,
-    unconfirmed: &Unconfirmed,
-    stream: &WatchStream,
+    creator: &Creator<'_>,
     mut requests: impl Requests,
     capacity: &Notify,
 ) -> Result<(), Status> {
+    let Creator { context, stream, supply, .. } = creator;
     loop {
         while stream.waiting_answers() >= ANSWERS_WAITING_MAX {
             capacity.notified().await;
@@ -132,105 +162,12 @@ async fn read_requests(
             }
         };
         match request.request_union {
-            Some(RequestUnion::CreateRequest(create)) => {
-                let began = Instant::now();
-                let _span = call.span.child(|| spans::watch(&create));
-                let subject = || audit::subjects::watch(&create);
-                let mut audited = AuditedCall::begin(context, call, "Watch", subject);
-                let permitted =
-                    permit_watch(context, &call.credentials, reader, unconfirmed, &create).await;
-                if let (Some(audited), Err(error)) = (&mut audited, &permitted) {
-                    audited.end(Err(&error.clone().into()));
-                }
-                match permitted {
-                    Ok(()) => create_audited(context, stream, &create, audited).await,
-                    // Clients retry a stream that ends, but not a watch that is cancelled.
-                    Err(error) if error.code() == api::Code::Unavailable => {
-                        return Err(error.into());
-                    }
-                    Err(error) => stream.refuse(&error.status_text()),
-                }
-                if let Some(chosen) = context.choose_for_usage(call, began) {
-                    let bytes = prost::Message::encoded_len(&create);
-                    chosen.count("WatchCreate", Some(&create.key), bytes, began.elapsed());
-                }
-            }
+            Some(RequestUnion::CreateRequest(create)) => creator.create(&create).await?,
             Some(RequestUnion::CancelRequest(cancel)) => stream.cancel(cancel.watch_id),
-            Some(RequestUnion::ProgressRequest(_)) => stream.request_progress(),
+            Some(RequestUnion::ProgressRequest(_)) => supply.request_progress(),
             None => tracing::info!("ignored a watch request of no type"),
         }
     }
-}
-
-/// A watch without its line is cancelled, and the others of its stream continue.
-async fn create_audited(
-    context: &Context,
-    stream: &WatchStream,
-    create: &pb::WatchCreateRequest,
-    mut audited: Option<Box<AuditedCall>>,
-) {
-    let started = match &mut audited {
-        Some(audited) => audited.start().await,
-        None => Ok(()),
-    };
-    let created = started.and_then(|()| create_within_limit(context, stream, create));
-    if let Some(audited) = &mut audited {
-        match &created {
-            Ok(true) => {
-                let revision = context.member.state.get().mvcc.revision();
-                audited.end(Ok(audit::Outcome { revision, ..Default::default() }));
-            }
-            Ok(false) => audited.end(Err(&Status::new(api::Code::InvalidArgument, ""))),
-            Err(status) => audited.end(Err(status)),
-        }
-    }
-    if let Err(status) = created {
-        stream.refuse(&status.message);
-    }
-}
-
-/// Returns whether the request was valid; the stream answers one that is not.
-fn create_within_limit(
-    context: &Context,
-    stream: &WatchStream,
-    create: &pb::WatchCreateRequest,
-) -> Result<bool, Status> {
-    let bytes = stream.all_watchers_bytes();
-    let max = context.shared.memory.watchers_bytes_max();
-    if bytes <= max {
-        return Ok(stream.create(create));
-    }
-    context.shared.limits.count(Limit::Watchers);
-    let text = format!(
-        "quorate: the watchers of this member use {bytes} bytes, at most {max} are allowed: cancel unused watches, or give the member more memory"
-    );
-    Err(Status::new(api::Code::ResourceExhausted, text))
-}
-
-/// Checks the token, and the permission to read the keys of a watch.
-async fn permit_watch(
-    context: &Context,
-    credentials: &Credentials,
-    reader: &Reader,
-    unconfirmed: &Unconfirmed,
-    create: &pb::WatchCreateRequest,
-) -> Result<(), api::Error> {
-    if create.start_revision < 0 {
-        return Ok(()); // rejected for this reason
-    }
-    let range = pb::RangeRequest {
-        key: if create.key.is_empty() { Bytes::from_static(&[0]) } else { create.key.clone() },
-        range_end: create.range_end.clone(),
-        ..Default::default()
-    };
-    let member = &context.member;
-    let raft_client = &context.raft_client;
-    let version = member.state.get().auth.version();
-    let identity =
-        member.permit_read(raft_client, credentials, |check| check.range(&range)).await?;
-    reader.set_user(identity.user);
-    unconfirmed.add(&range, version);
-    Ok(())
 }
 
 async fn send_responses(
@@ -346,7 +283,7 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-    use crate::shared::relay::Due;
+    use crate::shared::due::Due;
 
     #[tokio::test]
     async fn only_a_stream_with_many_watchers_waits_for_its_removal() {

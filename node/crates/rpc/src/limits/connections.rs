@@ -20,13 +20,14 @@ use futures::future::BoxFuture;
 use health::signs::Files;
 use metrics::{Computed, Registry};
 use parking_lot::Mutex;
-use tls::{Aborted, Endpoint, Remote};
+use tls::{Aborted, Endpoint};
 use tokio::sync::{Notify, watch};
 
 use crate::config::Serves;
 use crate::limits::backlog::Backlog;
 use crate::limits::footprint::{self, Charge, Footprint, Footprints};
 use crate::limits::{Limit, LimitCounts};
+use crate::origin::Origin;
 use crate::status::Status;
 
 /// A request with larger headers is rejected. They stay in memory until the call ends, so grpc-go's
@@ -87,15 +88,9 @@ struct Open {
 
 /// The client end of a connection.
 pub(crate) struct Connection {
-    pub remote: Remote,
+    pub origin: Arc<Origin>,
     /// The address of the member, for spans; `None` without tracing, and for a unix socket.
     pub local: Option<SocketAddr>,
-    pub is_tls: bool,
-    /// The common name of the client's certificate, which was verified; empty if it has none. `None`
-    /// without `--client-cert-auth`.
-    pub common_name: Option<Arc<str>>,
-    /// The name of that certificate for the audit log, also without `--client-cert-auth`; `None` while that log is off.
-    pub certificate: Option<Arc<str>>,
     pub activity: Weak<Activity>,
     pub footprint: Arc<Footprint>,
     /// The call that takes the socket over after the response to a websocket's handshake.

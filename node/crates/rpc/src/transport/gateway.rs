@@ -47,7 +47,7 @@ pub(crate) fn refusal(
     connection: &Connection,
     headers: &HeaderMap,
 ) -> Option<Response<Bytes>> {
-    let has_name = connection.common_name.as_ref().is_some_and(|name| !name.is_empty());
+    let has_name = connection.origin.common_name.as_ref().is_some_and(|name| !name.is_empty());
     if has_name && context.member.state.get().auth.is_enabled() {
         return Some(error(StatusCode::BAD_REQUEST, COMMON_NAME_IGNORED));
     }
@@ -90,9 +90,8 @@ pub(crate) async fn answer(
         }
     };
     let client = Client {
-        remote: connection.remote,
+        origin: connection.origin.clone(),
         local: connection.local,
-        certificate: connection.certificate.clone(),
         activity: connection.activity.clone(),
         metadata: Metadata::of(
             &headers::metadata(&head.headers),

@@ -31,6 +31,7 @@ use self::messages::Messages;
 use self::response::PREFIX_BYTES;
 use crate::call::context::{ChangeOptions, Context};
 use crate::call::invoke::Front;
+use crate::call::relay::Encoded;
 use crate::call::rules::Rules;
 use crate::call::stream::{Outgoing, Responses};
 use crate::call::withdrawal;
@@ -56,10 +57,15 @@ pub(crate) async fn answer(
     head: Head,
     to: Outbound,
 ) {
+    if !connection.origin.is_relayed
+        && withdrawal::retires_connection(context, || to.connection_age())
+    {
+        to.shut_down_connection();
+    }
     let metadata = &head.metadata;
     let method = head.path.method();
     let mut observer = method.map(|method| {
-        CallObserver::start(context, method, metadata, connection.remote, head.began)
+        CallObserver::start(context, method, metadata, connection.origin.remote, head.began)
     });
     let span = observer
         .as_mut()
@@ -67,12 +73,9 @@ pub(crate) async fn answer(
     let result = {
         // Pinned, since every move copies some kilobytes.
         let answer = pin!(async {
-            let call = metadata.call(
-                connection.common_name.as_ref(),
-                connection.certificate.as_ref(),
-                connection.remote,
-                span.clone(),
-            )?;
+            let origin = &connection.origin;
+            let call =
+                metadata.call(origin.common_name.as_ref(), origin, head.deadline, span.clone())?;
             if let Some(observer) = &observer {
                 observer.identify(context, &call);
             }
@@ -171,7 +174,7 @@ pub(crate) async fn answer(
 fn send_away(context: &Context, to: &Outbound, head: &Head, error: Option<&Status>) {
     let ends_connection = |status| {
         let name = head.path.method().map_or("", |method| method.name);
-        withdrawal::ends_connection(context, name, status, to.connection_age())
+        withdrawal::ends_connection(context, name, status)
     };
     if context.member.lifecycle.is_stopping() || error.is_some_and(ends_connection) {
         to.shut_down_connection();
@@ -221,16 +224,16 @@ impl Front for Grpc<'_> {
         rules: &Rules<Q>,
         config: &Config,
         intake: &Intake,
-    ) -> Result<Q, Status> {
+    ) -> Result<(Q, Encoded), Status> {
         let payload = self.messages.only(intake).await?;
         (rules.check_encoded)(&payload, config, &intake.limits)?;
         let request = self.messages.decode(payload.clone()).map_err(|status| {
             (rules.explain_undecodable)(&payload, &intake.limits).unwrap_or(status)
         })?;
         if let Some(logged) = self.logged {
-            let _ = logged.set(payload);
+            let _ = logged.set(payload.clone());
         }
-        Ok(request)
+        Ok((request, Encoded(payload)))
     }
 
     fn requests(self, intake: &Arc<Intake>) -> Self::Requests {

@@ -31,7 +31,7 @@ pub(crate) fn refusal<B>(
     connection: &Connection,
     request: &Request<B>,
 ) -> Option<Response<Bytes>> {
-    if connection.is_tls || is_listed(&config.host_whitelist, "*") {
+    if connection.origin.is_tls || is_listed(&config.host_whitelist, "*") {
         return None;
     }
     let host = host_name(request);

@@ -43,8 +43,8 @@ const COUNT_STEP_BYTES: usize = 8 * 1024;
 /// While the memory of connections is tight, larger buffers are freed as soon as they are empty.
 const TIGHT_BUFFER_BYTES_MAX: usize = 16 * 1024;
 
-/// The socket of a client, with or without TLS.
-pub(crate) type Socket = tls::Stream<tls::Socket>;
+/// The socket of a client, with or without TLS, or the tunnel of a peer.
+pub(crate) type Socket = Box<dyn server::Duplex>;
 
 /// An HTTP/2 connection.
 pub(crate) struct Link {
@@ -66,6 +66,7 @@ pub(crate) struct State {
     streams: Vec<Option<Open>>,
     /// TLS may hold bytes that the socket did not accept.
     is_unflushed: bool,
+    is_tls: bool,
     /// The sum of [`Open::bytes`].
     call_bytes: usize,
     memory: Charge,
@@ -87,6 +88,7 @@ impl Link {
     pub(crate) fn new(
         protocol: http2::Connection,
         socket: Socket,
+        is_tls: bool,
         task: Waker,
         footprint: &Arc<Footprint>,
     ) -> Self {
@@ -96,6 +98,7 @@ impl Link {
             has_grown: false,
             streams: Vec::new(),
             is_unflushed: false,
+            is_tls,
             call_bytes: 0,
             memory: footprint.charge(0),
         };
@@ -197,7 +200,7 @@ impl State {
             + self.protocol.streams() * footprint::CALL_BYTES
             + self.streams.len() * SLOT_BYTES
             + self.call_bytes;
-        if self.is_unflushed && matches!(self.socket, tls::Stream::Tls(_)) {
+        if self.is_unflushed && self.is_tls {
             bytes += TLS_UNSENT_BYTES;
         }
         if bytes.abs_diff(self.memory.bytes()) >= COUNT_STEP_BYTES {

@@ -1,16 +1,18 @@
 //! The metadata of calls: converts between HTTP headers and the values that handlers use.
 
 use std::sync::{Arc, LazyLock};
+use std::time::Instant;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use server::TEST_DISKS_METADATA;
 use server::member::access::Credentials;
 use server::reconfig_check::digest::Digest;
 use telemetry::trace::Span;
-use tls::Remote;
 
 use crate::call::context::{CallInfo, ChangeOptions};
+use crate::call::relay;
 use crate::observation::call_metrics::{ClientVersion, ClientVersions};
+use crate::origin::Origin;
 use crate::status::Status;
 
 /// The digest of the membership (`docs/machines/membership.md`): response metadata of `MemberList`, and
@@ -25,6 +27,8 @@ const PROMOTE: &str = "quorate-promote-when-ready";
 pub(crate) struct Metadata {
     /// `client-api-version`, and whether it is UTF-8.
     version: Option<(ClientVersion, bool)>,
+    /// Whether `user-agent` names grpc-go.
+    is_go: bool,
     /// `hasleader`
     require_leader: Option<bool>,
     /// `token`, or `authorization` as clients of the JSON gateway send it.
@@ -67,10 +71,14 @@ impl Metadata {
             }
             b"authorization" if self.token.is_none() => self.token = header(),
             b"grpcgateway-accept" => self.is_forwarded = true,
-            b"user-agent" => self.is_quorate = value.starts_with(b"quorate/"),
+            b"user-agent" => {
+                self.is_quorate = value.starts_with(b"quorate/");
+                self.is_go = value.windows(7).any(|part| part == b"grpc-go");
+            }
             b"traceparent" | b"tracestate" if telemetry::trace::is_on() => self.keep(name, value),
             _ if name == DIGEST.as_bytes() || name == PROMOTE.as_bytes() => self.keep(name, value),
             _ if name == TEST_DISKS_METADATA.as_bytes() => self.keep(name, value),
+            _ if name == relay::USER_METADATA.as_bytes() => self.keep(name, value),
             _ => {}
         }
     }
@@ -80,31 +88,39 @@ impl Metadata {
         self.version.map_or_else(|| versions.find(None), |(version, _)| version)
     }
 
-    /// The fields of tracing, of membership changes and of `Status`.
+    /// The fields of tracing, of membership changes, of `Status` and of tunnels.
     pub(crate) fn rare(&self) -> &HeaderMap {
         static NONE: LazyLock<HeaderMap> = LazyLock::new(HeaderMap::new);
         self.rare.as_deref().unwrap_or_else(|| &NONE)
     }
 
     /// The metadata that every call can have. `common_name` is that of the client's certificate,
-    /// if it may identify the user; `certificate` is [`CallInfo::certificate`].
+    /// if it may identify the user.
     pub(crate) fn call(
         &self,
         common_name: Option<&Arc<str>>,
-        certificate: Option<&Arc<str>>,
-        remote: Remote,
+        origin: &Arc<Origin>,
+        deadline: Option<Instant>,
         span: Span,
     ) -> Result<CallInfo, Status> {
         if matches!(self.version, Some((_, false))) {
             return Err(api::Error::InvalidClientApiVersion.into());
         }
         let common_name = common_name.filter(|_| !self.is_forwarded).cloned();
+        let mut credentials = Credentials::new(self.token.clone(), common_name);
+        if origin.is_relayed
+            && let Some(vouched) = self.rare().get(relay::USER_METADATA).and_then(relay::vouched)
+        {
+            credentials = credentials.vouched(vouched);
+        }
         Ok(CallInfo {
             require_leader: self.require_leader == Some(true),
-            credentials: Credentials::new(self.token.clone(), common_name),
+            credentials,
             span,
-            remote,
-            certificate: certificate.cloned(),
+            origin: origin.clone(),
+            // Only etcd's client sends its version, and plain stubs of grpc-go repeat nothing.
+            is_repeated: self.is_go && self.version.is_some(),
+            deadline,
         })
     }
 

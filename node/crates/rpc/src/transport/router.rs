@@ -62,7 +62,12 @@ pub(crate) fn accept(
     if serves == Serves::Grpc || serves == Serves::All && protocol.fields().any(is_grpc_type) {
         let head =
             size.map_err(|status| Refusal::status(StatusCode::OK, &status, None)).and_then(|_| {
-                Head::parse(protocol.fields(), serves.is_grpc_go(client.is_tls), now, versions)
+                Head::parse(
+                    protocol.fields(),
+                    serves.is_grpc_go(client.origin.is_tls),
+                    now,
+                    versions,
+                )
             });
         match head {
             Ok(head) => {

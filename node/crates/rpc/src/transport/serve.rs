@@ -7,6 +7,7 @@
 //! them. A [`Session`] serves HTTP/2, and hyper serves HTTP/1.
 
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Weak};
 use std::task::Poll;
@@ -15,7 +16,7 @@ use std::time::Duration;
 use health::Cause;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use server::Member;
+use server::{AcceptedTunnel, Member};
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
 
@@ -23,10 +24,13 @@ use crate::call::context::Context;
 use crate::config::Serves;
 use crate::limits::connections::{Connection, OpenConnection};
 use crate::limits::footprint;
+use crate::origin::Origin;
 use crate::transport::disconnect::ReadAhead;
-use crate::transport::link::Socket;
-use crate::transport::router;
 use crate::transport::session::Session;
+use crate::transport::{link, router};
+
+/// The socket of a client, with or without TLS.
+type Socket = tls::Stream<tls::Socket>;
 
 /// At shutdown, the time for small responses and the ends of streams to reach the client after all
 /// calls have ended. A client that does not read its watch would otherwise delay the shutdown for the
@@ -137,31 +141,25 @@ async fn accept_until_stop(
             };
             let audit = context.member.audit.as_ref();
             let certificate = audit.and_then(|_| opened.stream.peer_certificate());
-            let client = Connection {
-                certificate: certificate.map(|certificate| certificate.name().into()),
+            let origin = Origin {
                 remote: peer,
-                local,
                 is_tls: matches!(opened.stream, tls::Stream::Tls(_)),
                 common_name: opened.common_name,
-                activity: Arc::downgrade(&open.activity()),
-                footprint: open.footprint().clone(),
-                after_upgrade: Default::default(),
-                lasting_calls: Arc::default(),
+                certificate: certificate.map(|certificate| certificate.name().into()),
+                is_relayed: false,
+                is_ahead: Default::default(),
+                tunnel: Default::default(),
             };
-            let _tls_memory = client.is_tls.then(|| client.footprint.charge(footprint::TLS_BYTES));
+            let tls_memory = || open.footprint().charge(footprint::TLS_BYTES);
+            let _tls_memory = origin.is_tls.then(tls_memory);
+            let client = connection(origin, local, &open);
             let socket = opened.stream;
-            if !is_http2 {
-                let serving =
-                    serve_http1(&context, serves, &client, &open, socket, unread, &mut stop);
-                return Box::pin(serving).await;
-            }
-            let task = std::future::poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
-            let session = Session::new(&context, serves, &client, &open, socket, unread, task);
-            let shut_down = |session: Pin<&mut Session<'_>>| session.get_mut().shut_down();
-            if let Some(error) = drive(session, shut_down, &open, &mut stop).await
-                && error.kind() != std::io::ErrorKind::UnexpectedEof
-            {
-                tracing::debug!(%error, %peer, "client connection ended");
+            if is_http2 {
+                let socket = Box::new(socket);
+                serve_http2(&context, serves, &client, &open, socket, unread, &mut stop).await;
+            } else {
+                Box::pin(serve_http1(&context, serves, &client, &open, socket, unread, &mut stop))
+                    .await;
             }
         });
         // Otherwise a flood of connections delays all requests by a hundred accepts at a time.
@@ -171,6 +169,70 @@ async fn accept_until_stop(
     tasks.close();
     let _ = tokio::time::timeout(grace, tasks.wait()).await;
     Ok(())
+}
+
+/// Serves the tunnels of sick peers on the current runtime, until the member stops as for [`serve`].
+pub fn serve_tunnels(
+    context: Arc<Context>,
+    grace: Duration,
+) -> futures::future::BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let connections = &context.shared.connections;
+        let mut stop = Stop { signal: context.member.lifecycle.stopping(), grace };
+        let tasks = tokio_util::task::TaskTracker::new();
+        loop {
+            let accepted = async {
+                let tunnel = context.member.next_tunnel().await;
+                connections.room(Serves::Grpc).await;
+                tunnel
+            };
+            let AcceptedTunnel { client, socket } = tokio::select! {
+                tunnel = accepted => tunnel,
+                () = stop.begun() => break,
+            };
+            let open = connections.open();
+            let client = connection(Origin::relayed(client), None, &open);
+            let context = context.clone();
+            let mut stop = stop.clone();
+            tasks.spawn(async move {
+                serve_http2(&context, Serves::Grpc, &client, &open, socket, Vec::new(), &mut stop)
+                    .await;
+            });
+        }
+        tasks.close();
+        let _ = tokio::time::timeout(grace, tasks.wait()).await;
+    })
+}
+
+fn connection(origin: Origin, local: Option<SocketAddr>, open: &OpenConnection) -> Connection {
+    Connection {
+        origin: Arc::new(origin),
+        local,
+        activity: Arc::downgrade(&open.activity()),
+        footprint: open.footprint().clone(),
+        after_upgrade: Default::default(),
+        lasting_calls: Arc::default(),
+    }
+}
+
+/// Serves an HTTP/2 connection.
+async fn serve_http2(
+    context: &Arc<Context>,
+    serves: Serves,
+    client: &Connection,
+    open: &OpenConnection,
+    socket: link::Socket,
+    unread: Vec<u8>,
+    stop: &mut Stop,
+) {
+    let task = std::future::poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+    let session = Session::new(context, serves, client, open, socket, unread, task);
+    let shut_down = |session: Pin<&mut Session<'_>>| session.get_mut().shut_down();
+    if let Some(error) = drive(session, shut_down, open, stop).await
+        && error.kind() != std::io::ErrorKind::UnexpectedEof
+    {
+        tracing::debug!(%error, peer = %client.origin.remote, "client connection ended");
+    }
 }
 
 /// Keeps the member's warning about its descriptors current.
@@ -262,7 +324,7 @@ async fn serve_http1(
         .with_upgrades();
     match drive(connection, |connection| connection.graceful_shutdown(), open, stop).await {
         Some(Err(error)) => {
-            tracing::debug!(%error, peer = %client.remote, "client connection ended")
+            tracing::debug!(%error, peer = %client.origin.remote, "client connection ended")
         }
         Some(Ok(())) => Box::pin(serve_upgraded(client, open, stop)).await,
         None => {}

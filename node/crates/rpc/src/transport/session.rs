@@ -97,7 +97,7 @@ impl<'a> Session<'a> {
         unread: Vec<u8>,
         task: Waker,
     ) -> Self {
-        let settings = settings(&context.config, serves.is_grpc_go(client.is_tls));
+        let settings = settings(&context.config, serves.is_grpc_go(client.origin.is_tls));
         let protocol = http2::Connection::new(settings, Duration::ZERO);
         Self {
             context,
@@ -105,7 +105,13 @@ impl<'a> Session<'a> {
             client,
             open,
             calls: Calls::new(task.clone()),
-            link: Arc::new(Link::new(protocol, socket, task, &client.footprint)),
+            link: Arc::new(Link::new(
+                protocol,
+                socket,
+                client.origin.is_tls,
+                task,
+                &client.footprint,
+            )),
             unread,
             timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
             timer_at: None,
@@ -294,7 +300,7 @@ impl<'a> Session<'a> {
         let (Some(close), None) = (state.protocol.closed(), self.close_at) else {
             return Ok(false);
         };
-        let peer = self.client.remote;
+        let peer = self.client.origin.remote;
         match close {
             Close::Drained => {}
             Close::KeepaliveTimeout => {

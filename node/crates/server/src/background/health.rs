@@ -40,15 +40,16 @@ pub(super) async fn run(member: Arc<Member>, raft_client: Arc<RaftClient>) {
                 monitor.sample(sample(&member, &mut status));
                 if monitor.begins_check(!peers.is_terminated()) {
                     let leader = MemberId(member.progress.leader());
-                    peers.set(member.peers.check_serving(leader).fuse());
+                    let relay = monitor.relay().map(MemberId);
+                    let is_audited = member.audit.is_some();
+                    peers.set(member.peers.check_serving(leader, relay, is_audited).fuse());
                 }
             }
         }
         if monitor.begins_read() {
             read.set(read_until_served(&raft_client).fuse());
         }
-        let is_slower = monitor.is_slower_than_peers(member.progress.is_leader());
-        member.health.set_progress(monitor.findings(), monitor.service(), is_slower);
+        member.health.set_progress(&monitor, member.progress.is_leader());
         published.update(&member);
     }
 }
@@ -62,6 +63,7 @@ fn sample(member: &Member, status: &mut Arc<raftnode::Status>) -> Sample {
         leader_changes: member.progress.leader_changes(),
         may_withdraw: member.config.requests.auto_withdraw,
         is_learner: state.is_learner(),
+        is_damaged: member.health.has_withdrawn_its_data(),
         are_indexes_old: Arc::ptr_eq(&last, status),
         has_clients: member.raft_clients.serving().iter().any(|client| client.has_deadlines())
             || state.mvcc.watch_hub().has_streams(),
@@ -83,6 +85,7 @@ async fn read_until_served(raft_client: &RaftClient) {
 struct Published {
     verdict: Verdict,
     leader: u64,
+    relay: Option<MemberId>,
 }
 
 impl Published {
@@ -111,15 +114,26 @@ impl Published {
             mark!("member withdraws from its clients");
             tracing::warn!(%verdict, "this member sends its clients to the others until it has recovered");
             event("sends its clients to the other members".to_owned());
-            // Clients repeat a read elsewhere. A write that waits may still take effect, so it stays.
-            for client in member.raft_clients.serving() {
-                client.fail_reads(&api::Error::Withdrawn.with_reason(&verdict));
-            }
         } else if was_withdrawn && !verdict.service.is_withdrawn() {
             mark!("member returns to its clients");
             tracing::info!("this member serves its clients again");
             event("serves its clients again".to_owned());
         }
+        let relay = member.health.relay();
+        let new_relay = relay.filter(|_| self.relay != relay);
+        if let Some(peer) = new_relay {
+            mark!("member relays its calls");
+            tracing::warn!(%peer, "this member relays the calls of its clients to a peer");
+            event(format!("relays the calls of its clients to {}", name_of(member, peer)));
+        }
+        if new_relay.is_some() || verdict.service.rejects() && !self.verdict.service.rejects() {
+            // Their calls begin again, and are then relayed or rejected. A write that waits may still
+            // take effect, so it stays.
+            for client in member.raft_clients.serving() {
+                client.fail_reads(&api::Error::Withdrawn.with_reason(&verdict));
+            }
+        }
+        self.relay = relay;
         self.verdict = verdict;
     }
 }
@@ -128,8 +142,11 @@ fn leader_text(member: &Member, leader: u64) -> String {
     if leader == 0 {
         return "has lost its leader".to_owned();
     }
-    let id = MemberId(leader);
+    format!("the leader is {}", name_of(member, MemberId(leader)))
+}
+
+fn name_of(member: &Member, id: MemberId) -> String {
     let cluster = member.state.get().cluster.get();
     let name = cluster.member(id).map(|known| known.name.clone()).filter(|name| !name.is_empty());
-    format!("the leader is {}", name.unwrap_or_else(|| id.to_string()))
+    name.unwrap_or_else(|| id.to_string())
 }

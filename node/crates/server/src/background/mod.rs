@@ -10,6 +10,7 @@ mod forecast;
 mod forwarded_changes;
 mod health;
 mod index_cache;
+mod lease_times;
 mod pace;
 mod reclaim;
 mod repair;
@@ -57,6 +58,7 @@ pub(crate) fn start(
     spawn(member, agreement::compare_members(m(), c()));
     spawn(member, forwarded_changes::run(m(), c(), changes));
     spawn(member, demote_lessor(m()));
+    spawn(member, lease_times::run(m()));
     spawn(member, m().warn_of_conflicting_permissions());
     spawn(member, end_leases(m(), c()));
     spawn(member, versions::decide(m(), c()));
@@ -352,6 +354,7 @@ async fn compact(member: Arc<Member>, raft_client: Arc<RaftClient>, mode: AutoCo
         let Some(target) = compactor.due(revision, Instant::now()) else {
             continue;
         };
+        member.peers.wait_for_lagging_voters(Duration::MAX).await;
         let request = pb::InternalRaftRequest {
             compaction: Some(pb::CompactionRequest { revision: target, physical: false }),
             ..Default::default()

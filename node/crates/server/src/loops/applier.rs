@@ -48,6 +48,7 @@ use crate::loops::lifecycle::Lifecycle;
 use crate::loops::snapshots::Snapshots;
 use crate::metrics::stats::Stats;
 use crate::state::CurrentState;
+use crate::state::health::HealthState;
 use crate::state::peer_diagnostics::PeerDiagnostics;
 use crate::state::progress::RaftProgress;
 
@@ -81,6 +82,7 @@ pub(crate) struct ApplierLoop {
     pub state: Arc<CurrentState>,
     pub lifecycle: Arc<Lifecycle>,
     pub(crate) peer_diagnostics: Arc<PeerDiagnostics>,
+    pub(crate) health: Arc<HealthState>,
     pub stats: Arc<Stats>,
     /// For the expiry of leases.
     pub clock: Arc<dyn Clock>,
@@ -146,6 +148,12 @@ impl ApplierLoop {
 
     /// Applies a batch. The results of its last part are not published yet.
     fn apply_all(&mut self, entries: &[Entry], inbox: &ApplierInbox) -> Result<Flow, String> {
+        let watches = &self.health.returning_watches;
+        if watches.are_expected() && entries.iter().any(audited::is_compaction) {
+            mark!("compaction waits for watches that were sent away");
+            self.publish();
+            self.health.returning_watches.wait();
+        }
         for (number, part) in entries.chunks(ENTRIES_PER_PUBLISH.size()).enumerate() {
             if number > 0 {
                 self.publish();

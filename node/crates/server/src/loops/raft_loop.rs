@@ -144,7 +144,7 @@ impl RaftLoop {
             let follows = had_heard && self.progress.leader() != 0 && !self.progress.is_leader();
             let mut deadline = next_tick + self.tick * u32::from(follows);
             // While the applier is stopped, each tick is early enough to try again.
-            if !kept.overflow.is_empty() && !self.progress.is_overloaded() {
+            if !kept.overflow.is_empty() && !self.progress.status().apply_stalled {
                 deadline = deadline.min(Instant::now() + APPLIER_RETRY);
             }
             self.inbox.wait(&mut timer, deadline).await;
@@ -243,6 +243,9 @@ impl RaftLoop {
         // the record of any own snapshot that includes the entries committed in this turn.
         if let Some(persist) = effects.persist.take() {
             self.wal.push(WalJob::Persist(persist));
+        }
+        if let Some(term) = effects.hands_over {
+            self.progress.set_handed_over(term);
         }
         if !effects.messages.is_empty() {
             failpoint!("raftBeforeFollowerSend", if !self.progress.is_leader());

@@ -37,6 +37,17 @@ pub struct Credentials {
     /// The common name of the client's certificate, which was verified. If it is empty, the client
     /// has logged in, but has no permissions.
     common_name: Option<Arc<str>>,
+    vouched: Option<Arc<Vouched>>,
+}
+
+/// The user of a token, as stated by the member that relays the call. A simple token expires on each
+/// member at which it is not used, so this member may no longer know it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Vouched {
+    pub user: String,
+    /// The [`auth::Auth::version`] of that member. With another one, the token may have been revoked,
+    /// and must be valid here. `None` for watchers that exist already, which outlast their tokens.
+    pub auth_version: Option<u64>,
 }
 
 impl Credentials {
@@ -49,14 +60,33 @@ impl Credentials {
                 token
             }),
             common_name,
+            vouched: None,
         }
+    }
+
+    /// Adds the statement of a peer. Only a tunnel may carry one.
+    #[must_use]
+    pub fn vouched(self, vouched: Vouched) -> Credentials {
+        Credentials { vouched: Some(Arc::new(vouched)), ..self }
+    }
+
+    /// The token as the client has sent it.
+    #[must_use]
+    pub fn raw_token(&self) -> Option<&HeaderValue> {
+        self.token.as_ref()
+    }
+
+    /// Whether the client's certificate may identify its user.
+    #[must_use]
+    pub fn has_common_name(&self) -> bool {
+        self.common_name.is_some()
     }
 
     /// The credentials of a request that a peer has forwarded with the client's token.
     pub(crate) fn forwarded(token: Option<&str>) -> Credentials {
         Credentials {
             token: token.and_then(|token| HeaderValue::from_str(token).ok()),
-            common_name: None,
+            ..Credentials::default()
         }
     }
 
@@ -169,14 +199,30 @@ impl Member {
         let applied = self.progress.applied();
         let identity = self.identify_now(credentials);
         if identity.is_err() && credentials.login_index().is_some_and(|index| index >= applied) {
-            if self.health.service().is_withdrawn() {
-                // The read would stall. The client has logged in at a member that serves.
-                return Err(api::Error::Withdrawn.with_reason(self.verdict()));
-            }
             raft_client.linearizable_read().await?;
             return self.identify_now(credentials);
         }
         identity
+    }
+
+    /// Whether [`identify`](Member::identify) would wait, because the client has logged in at a member
+    /// that is ahead of this one.
+    #[must_use]
+    pub fn lacks_login(&self, credentials: &Credentials) -> bool {
+        credentials.login_index().is_some_and(|index| index >= self.progress.applied())
+            && self.identify_now(credentials).is_err()
+    }
+
+    /// What this member can state about the token of a call that it relays.
+    #[must_use]
+    pub fn vouch_for(&self, credentials: &Credentials) -> Option<Vouched> {
+        credentials.token.as_ref()?;
+        let auth = &self.state.get().auth;
+        // Read first, so that a change in between makes the statement void.
+        let auth_version = Some(auth.version());
+        let identity = self.identify_now(credentials).ok()?;
+        let is_current = !identity.user.is_empty() && identity.revision == auth.revision();
+        is_current.then_some(Vouched { user: identity.user, auth_version })
     }
 
     /// Like [`identify`](Member::identify), with the logins that this member has applied.
@@ -184,6 +230,12 @@ impl Member {
         let state = self.state.get();
         if !state.auth.is_enabled() {
             return Ok(Identity::default());
+        }
+        if let Some(vouched) = &credentials.vouched {
+            let revision = state.auth.revision();
+            if vouched.auth_version.is_none_or(|version| version == state.auth.version()) {
+                return Ok(Identity { user: vouched.user.clone(), revision });
+            }
         }
         let Some(token) = &credentials.token else {
             let name = credentials.common_name.as_ref();
@@ -226,6 +278,7 @@ impl Member {
             let identity = self.state.get().auth.token_user(token, self.clock.now())?;
             Some(identity.user.into())
         });
+        let user = user.or_else(|| Some(credentials.vouched.as_ref()?.user.as_str().into()));
         user.or_else(|| credentials.common_name.clone().filter(|name| !name.is_empty()))
     }
 

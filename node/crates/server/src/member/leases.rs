@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use failpoint::failpoint;
+use futures::FutureExt as _;
 use lease::{LeaseId, Renewal, WaitEnd};
 use marks::mark;
 use raftpb::MemberId;
@@ -14,6 +15,10 @@ use crate::member::Member;
 
 /// The pause between two attempts to reach the leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// The response to [`rafthttp::Question::LeaseTimes`], whose request is the term: the ID of each
+/// lease, and its milliseconds left.
+pub(crate) type LeaseTimes = Vec<(i64, u64)>;
 
 impl Member {
     /// Renews a lease. Returns its new remaining time in seconds.
@@ -245,6 +250,30 @@ impl Member {
             granted_ttl: known.granted_seconds,
             keys: known.keys,
         })
+    }
+
+    /// Returns the times of the leases to the successor of this leader. It is empty unless this member
+    /// has handed over by itself: after a requested transfer, leases are extended as in etcd.
+    pub(crate) async fn lease_times(&self, request: &[u8]) -> Result<bytes::Bytes, &'static str> {
+        let term: u64 = serde_json::from_slice(request).map_err(|_| "expected a term")?;
+        if !self.progress.has_handed_over(term) {
+            return Ok("[]".into());
+        }
+        let mut leadership = self.progress.leadership();
+        let ended = leadership.wait_for(|soft| soft.term > term).map(drop);
+        let ended = tokio::time::timeout(self.config.raft.election_timeout(), ended).await;
+        ended.map_err(|_| "this member is still in that term")?;
+        let lessor = self.state.get().lessor.clone();
+        let now = self.clock.now();
+        let encoded = tokio::task::spawn_blocking(move || {
+            // No renewal may succeed after the times are taken.
+            lessor.demote(term);
+            let times = lessor.take_times(term, now).into_iter();
+            let times: LeaseTimes =
+                times.map(|(id, left)| (id.0, left.as_millis() as u64 + 1)).collect();
+            serde_json::to_vec(&times).expect("it has only numbers").into()
+        });
+        encoded.await.map_err(|_| crate::peers::STARTING_OR_STOPPING)
     }
 
     /// Waits until this member has the lease, if a client can know of its grant.

@@ -6,9 +6,10 @@ mod defragment;
 pub(crate) mod downgrade;
 pub(crate) mod hashes;
 mod health;
-mod leases;
+pub(crate) mod leases;
 mod metrics;
 pub(crate) mod peer_api;
+mod relay;
 pub mod removed_member;
 mod repair;
 mod storage_test;
@@ -79,6 +80,7 @@ pub struct Member {
     pub(crate) caught_up_with: AtomicU64,
     /// The peers to which the database is being sent for their repair.
     pub(crate) repair_transfers: parking_lot::Mutex<BTreeSet<MemberId>>,
+    pub(crate) tunnels: relay::Tunnels,
     pub(crate) disk: Arc<dyn Disk>,
 }
 

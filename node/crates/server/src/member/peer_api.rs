@@ -11,6 +11,8 @@
 //! | `POST /quorate/membership` | `MemberAdd`, `MemberRemove`, `MemberUpdate`, `MemberPromote` | the sender, before it forwards the request |
 //! | `POST /quorate/disks` | the test before a membership change | not checked, because it changes nothing |
 //! | `POST /quorate/repair` | no client: see `peers/repair.rs` | not checked, because the sender receives no data and cannot stop a member |
+//! | `GET /quorate/tunnel` | the calls of a client of a sick member | this member, as for a client of its own; see `peers/relay.rs` |
+//! | `POST /quorate/relay`, `/quorate/caught-up`, `/quorate/lease-times` | no client | not checked, because they return no keys and change none |
 //! | `GET /members/hashkv` | no client: members compare their data | not checked, because the response is a hash |
 //!
 //! Without TLS, anyone who can reach the peer port can therefore change the membership. `SECURITY.md`
@@ -21,7 +23,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use membership::json;
-use rafthttp::{Answer, BoxFuture, HashKv, LeaseTimeToLive, PeerApi, Refusal};
+use rafthttp::{
+    Answer, BoxFuture, HashKv, LeaseTimeToLive, PeerApi, Question, Refusal, ServeTunnel,
+};
 use raftpb::MemberId;
 
 use crate::loops::raft_client::RaftClient;
@@ -46,9 +50,7 @@ impl MemberApi {
     }
 
     fn get(&self) -> Answer<(Arc<Member>, Arc<RaftClient>)> {
-        let starting = || {
-            Refusal::text(http::StatusCode::SERVICE_UNAVAILABLE, crate::peers::STARTING_OR_STOPPING)
-        };
+        let starting = || unavailable(crate::peers::STARTING_OR_STOPPING);
         let (member, raft_client) = self.member.get().ok_or_else(starting)?;
         Ok((member.upgrade().ok_or_else(starting)?, raft_client.clone()))
     }
@@ -128,6 +130,30 @@ impl PeerApi for MemberApi {
             }
             Ok(Bytes::from_static(b"{}"))
         })
+    }
+
+    fn answer(&self, question: Question, request: Bytes) -> BoxFuture<'static, Answer<Bytes>> {
+        let found = self.get();
+        Box::pin(async move {
+            let (member, raft_client) = found?;
+            let answer = match question {
+                Question::Relay => member.check_relay(&request).await,
+                Question::LeaseTimes => member.lease_times(&request).await,
+                Question::CaughtUp => {
+                    // A member that starts has no watches yet.
+                    if member.lifecycle.is_published() && !member.health.service().is_withdrawn() {
+                        let _ = raft_client.linearizable_read().await;
+                    }
+                    Ok(Bytes::from_static(b"{}"))
+                }
+            };
+            answer.map_err(unavailable)
+        })
+    }
+
+    fn tunnel(&self, request: Bytes) -> BoxFuture<'static, Answer<ServeTunnel>> {
+        let found = self.get();
+        Box::pin(async move { found?.0.accept_tunnel(&request).await.map_err(unavailable) })
     }
 
     fn test_disks(&self) -> BoxFuture<'static, Answer<Vec<String>>> {
@@ -233,6 +259,10 @@ impl PeerApi for MemberApi {
             })
         })
     }
+}
+
+fn unavailable(text: &str) -> Refusal {
+    Refusal::text(http::StatusCode::SERVICE_UNAVAILABLE, text)
 }
 
 /// The texts on the peer port, which differ from those for clients.

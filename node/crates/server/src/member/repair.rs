@@ -13,7 +13,8 @@ use crate::member::Member;
 impl Member {
     /// Whether another voter serves reads and does not doubt its data.
     pub(crate) async fn has_better_peer(&self) -> bool {
-        self.peers.check_serving(MemberId(self.progress.leader())).await.serving > 0
+        let leader = MemberId(self.progress.leader());
+        self.peers.check_serving(leader, None, self.audit.is_some()).await.serving > 0
     }
 
     /// Halts a damaged member whose database is full, if another can serve. It does not compact, so

@@ -7,11 +7,13 @@ pub(crate) mod hashes;
 pub(crate) mod inbound;
 pub(crate) mod metrics;
 pub(crate) mod outbound;
+pub(crate) mod relay;
 pub(crate) mod repair;
-mod serving;
+pub(crate) mod serving;
 pub(crate) mod snapshots;
 mod storage_test;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
@@ -42,6 +44,10 @@ pub struct Peers {
     handle: Handle,
     peer_client: PeerClient,
     state: Arc<CurrentState>,
+    /// See [`rafthttp::Config::process`].
+    process: u64,
+    /// The processes of peers that have relayed calls, see `relay.rs`.
+    confirmed_processes: parking_lot::Mutex<BTreeMap<MemberId, u64>>,
 }
 
 impl Peers {
@@ -57,7 +63,8 @@ impl Peers {
     ) -> Result<Peers> {
         let id = transport.member_id;
         let cluster_id = transport.cluster_id;
-        transport.process = RealRng::new().next_u64().max(1);
+        let process = RealRng::new().next_u64().max(1);
+        transport.process = process;
         let peer_client = PeerClient::new(&transport.timeouts, &transport.limits, &transport.tls);
         let handle = Transport::start(
             transport,
@@ -67,7 +74,9 @@ impl Peers {
             runtime.clone(),
             workers.clone(),
         )?;
-        let peers = Peers { id, cluster_id, handle, peer_client, state };
+        let confirmed_processes = Default::default();
+        let peers =
+            Peers { id, cluster_id, handle, peer_client, state, process, confirmed_processes };
         peers.follow_membership();
         Ok(peers)
     }
@@ -205,6 +214,24 @@ impl Peers {
             }
         }
         Err(last)
+    }
+
+    /// Posts a question to the first URL of a member that answers it.
+    pub(crate) async fn ask(
+        &self,
+        id: MemberId,
+        question: rafthttp::Question,
+        request: Bytes,
+        deadline: Instant,
+    ) -> Option<Bytes> {
+        for (url, deadline) in with_deadlines(&self.urls(id), Instant::now(), deadline) {
+            let peer_client = self.peer_client(deadline);
+            match peer_client.ask(&url, self.cluster_id, question, request.clone()).await {
+                Ok(answer) => return Some(answer),
+                Err(error) => tracing::debug!(%error, ?question, "a peer has not answered"),
+            }
+        }
+        None
     }
 
     /// The program that a member runs; `None` if it does not respond.

@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use health::{Cause, Event, Finding, Service};
 use parking_lot::Mutex;
+use raftpb::MemberId;
 use tokio::sync::watch;
+
+use crate::state::returning_watches::ReturningWatches;
 
 /// Older events are dropped; the log has them all.
 const EVENTS_MAX: usize = 100;
@@ -31,6 +34,8 @@ pub struct HealthState {
     /// The decisions of the monitor and of the repair, from which `service` follows.
     decided: Mutex<(Service, Retreat)>,
     service: watch::Sender<Service>,
+    relay: watch::Sender<Option<MemberId>>,
+    pub returning_watches: ReturningWatches,
     /// A copy for the admission of each call, which must take no lock.
     is_withdrawn: AtomicBool,
     is_slower_than_peers: AtomicBool,
@@ -50,6 +55,16 @@ impl HealthState {
     /// Changes of [`HealthState::service`].
     pub fn service_changes(&self) -> watch::Receiver<Service> {
         self.service.subscribe()
+    }
+
+    /// The peer that executes the calls of this member's clients.
+    pub fn relay(&self) -> Option<MemberId> {
+        self.is_withdrawn.load(Ordering::Relaxed).then(|| *self.relay.borrow()).flatten()
+    }
+
+    /// Changes of [`HealthState::relay`].
+    pub fn relay_changes(&self) -> watch::Receiver<Option<MemberId>> {
+        self.relay.subscribe()
     }
 
     /// Sets what was seen of a cause that the monitor does not judge; `None` when it has ended.
@@ -101,17 +116,24 @@ impl HealthState {
     }
 
     /// Called with the results of the monitor.
-    pub(crate) fn set_progress(&self, findings: Vec<Finding>, service: Service, is_slower: bool) {
-        *self.progress.lock() = findings;
-        self.is_slower_than_peers.store(is_slower, Ordering::Relaxed);
-        self.decide(|decided| decided.0 = service);
+    pub(crate) fn set_progress(&self, monitor: &health::Monitor, is_leader: bool) {
+        *self.progress.lock() = monitor.findings();
+        self.is_slower_than_peers.store(monitor.is_slower_than_peers(is_leader), Ordering::Relaxed);
+        let relay = monitor.relay().map(MemberId);
+        if relay.is_some() {
+            // Before the relay is announced, because its listeners read this flag.
+            self.is_withdrawn.store(true, Ordering::Relaxed);
+        }
+        // Before the service, so that no call is rejected that could be relayed.
+        self.relay.send_if_modified(|known| std::mem::replace(known, relay) != relay);
+        self.decide(|decided| decided.0 = monitor.service());
     }
 
     fn decide(&self, change: impl FnOnce(&mut (Service, Retreat))) {
         let mut decided = self.decided.lock();
         change(&mut decided);
         let service = match *decided {
-            (Service::Serving, Retreat::FromClients) => Service::Withdrawn,
+            (Service::Serving | Service::Relaying, Retreat::FromClients) => Service::Withdrawn,
             (service, _) => service,
         };
         self.is_withdrawn.store(service.is_withdrawn(), Ordering::Relaxed);

@@ -7,6 +7,7 @@ pub(crate) mod findings;
 pub(crate) mod health;
 pub(crate) mod peer_diagnostics;
 pub(crate) mod progress;
+pub(crate) mod returning_watches;
 pub(crate) mod running_clock;
 
 use std::sync::Arc;

@@ -53,8 +53,10 @@ pub struct RaftProgress {
     turns_since_status: AtomicU32,
     /// The number of [`EveryTurn`] guards.
     every_turn: AtomicU32,
-    /// As of the last status, the applier has stopped or is behind by too many bytes.
+    /// As of the last status, the applier is behind by too many bytes.
     overloaded: AtomicBool,
+    /// The last term in which this leader has begun a transfer by itself; 0 if there was none.
+    handed_over: AtomicU64,
     status: RwLock<Arc<Status>>,
     leadership: watch::Sender<SoftState>,
     elected: Mutex<Option<Instant>>,
@@ -101,6 +103,7 @@ impl RaftProgress {
             turns_since_status: AtomicU32::new(0),
             every_turn: AtomicU32::new(0),
             overloaded: AtomicBool::new(false),
+            handed_over: AtomicU64::new(0),
             status: RwLock::default(),
             leadership: watch::Sender::new(SoftState { leader: None, role: Role::Follower, term }),
             elected: Mutex::new(None),
@@ -183,8 +186,9 @@ impl RaftProgress {
         Ok(())
     }
 
-    /// Whether the applier has stopped or is behind by too many bytes.
-    pub(crate) fn is_overloaded(&self) -> bool {
+    /// Whether the applier is behind by too many bytes. A stall alone is no overload: the requests
+    /// that wait succeed if it ends in time.
+    fn is_overloaded(&self) -> bool {
         self.overloaded.load(Ordering::Relaxed)
     }
 
@@ -247,6 +251,16 @@ impl RaftProgress {
         if ticks.may_be_deposed { ticks.last } else { ticks.last + self.pause_min }
     }
 
+    /// Called by the raft loop with [`raftnode::Effects::hands_over`].
+    pub(crate) fn set_handed_over(&self, term: u64) {
+        self.handed_over.store(term, Ordering::Relaxed);
+    }
+
+    /// Whether this member has begun a transfer of its leadership of `term` by itself.
+    pub(crate) fn has_handed_over(&self, term: u64) -> bool {
+        self.handed_over.load(Ordering::Relaxed) == term
+    }
+
     /// Called by the applier before it sends the responses up to this index.
     pub(crate) fn set_applied(&self, index: u64) {
         self.applied.store(index, Ordering::Release);
@@ -268,7 +282,7 @@ impl RaftProgress {
         if ticked || turns >= TURNS_PER_STATUS || self.every_turn.load(Ordering::Relaxed) > 0 {
             self.turns_since_status.store(0, Ordering::Relaxed);
             let status = make();
-            let overloaded = status.apply_stalled || status.unapplied_bytes > UNAPPLIED_BYTES_MAX;
+            let overloaded = status.unapplied_bytes > UNAPPLIED_BYTES_MAX;
             self.overloaded.store(overloaded, Ordering::Relaxed);
             *self.status.write() = Arc::new(status);
         } else {

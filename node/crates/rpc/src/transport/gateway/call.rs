@@ -10,7 +10,6 @@ use bytes::Bytes;
 use prost::Message;
 use server::reconfig_check::digest::Digest;
 use telemetry::trace::Span;
-use tls::Remote;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -20,6 +19,7 @@ use super::to_json::{self, Json};
 use crate::call::audited;
 use crate::call::context::{ChangeOptions, Context};
 use crate::call::invoke::Front;
+use crate::call::relay::Encoded;
 use crate::call::rules::Rules;
 use crate::call::stream::{Outgoing, Responses};
 use crate::config::Config;
@@ -30,6 +30,7 @@ use crate::limits::unread::Recipient;
 use crate::methods;
 use crate::observation::call_metrics::CountedCall;
 use crate::observation::spans;
+use crate::origin::Origin;
 use crate::status::Status;
 use crate::transport::call_observer::CallObserver;
 use crate::transport::grpc::response::{self, PREFIX_BYTES};
@@ -37,10 +38,8 @@ use crate::transport::metadata::Metadata;
 
 /// The client of a call, and what its headers request.
 pub(super) struct Client {
-    pub remote: Remote,
+    pub origin: Arc<Origin>,
     pub local: Option<SocketAddr>,
-    /// For the audit log.
-    pub certificate: Option<Arc<str>>,
     pub activity: Weak<Activity>,
     pub metadata: Metadata,
     pub timeout: Option<Duration>,
@@ -66,7 +65,7 @@ pub(super) async fn run(
     let deadline = client.timeout.map(|timeout| Instant::now() + timeout);
     // A certificate never identifies the user of the gateway.
     let call_info =
-        |span| client.metadata.call(None, client.certificate.as_ref(), client.remote, span);
+        |span| client.metadata.call(None, &client.origin, deadline.map(Instant::into_std), span);
     // As in etcd, invalid JSON is no call, and is not counted.
     let payload = if route.streams_requests {
         Bytes::new()
@@ -84,7 +83,8 @@ pub(super) async fn run(
     let metadata = &client.metadata;
     let memory = &context.shared.memory;
     let began = std::time::Instant::now();
-    let mut observer = CallObserver::start(context, route.method, metadata, client.remote, began);
+    let mut observer =
+        CallObserver::start(context, route.method, metadata, client.origin.remote, began);
     let span = observer.trace(metadata, client.local);
     let result = {
         let front = Gateway { metadata, reader, payload, logged: &observer.request };
@@ -238,15 +238,15 @@ impl Front for Gateway<'_> {
         rules: &Rules<Q>,
         config: &Config,
         intake: &Intake,
-    ) -> Result<Q, Status> {
+    ) -> Result<(Q, Encoded), Status> {
         let payload = self.reader.admit(self.payload, intake)?;
         (rules.check_encoded)(&payload, config, &intake.limits)?;
         let request = Q::decode(payload.clone()).map_err(|_| {
             (rules.explain_undecodable)(&payload, &intake.limits)
                 .unwrap_or_else(Status::undecodable)
         })?;
-        let _ = self.logged.set(payload);
-        Ok(request)
+        let _ = self.logged.set(payload.clone());
+        Ok((request, Encoded(payload)))
     }
 
     fn requests(self, intake: &Arc<Intake>) -> Self::Requests {

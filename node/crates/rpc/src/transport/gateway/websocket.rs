@@ -96,9 +96,8 @@ pub(super) fn accept(
         metadata.insert(header::AUTHORIZATION, token);
     }
     let client = Client {
-        remote: connection.remote,
+        origin: connection.origin.clone(),
         local: connection.local,
-        certificate: connection.certificate.clone(),
         activity: connection.activity.clone(),
         metadata: Metadata::of(&metadata, &context.shared.call_metrics.versions),
         timeout: None,

@@ -26,6 +26,18 @@ struct RareRequest {
     alarm: Option<pb::AlarmRequest>,
 }
 
+impl RareRequest {
+    fn of(entry: &Entry) -> Self {
+        let data = if entry.entry_type() == EntryType::EntryNormal { &entry.data[..] } else { &[] };
+        Self::decode(data).unwrap_or_default()
+    }
+}
+
+/// Whether an entry requests a compaction.
+pub(super) fn is_compaction(entry: &Entry) -> bool {
+    RareRequest::of(entry).compaction.is_some()
+}
+
 /// An entry that is about to be applied.
 pub(super) struct AuditedEntry {
     request: RareRequest,
@@ -36,8 +48,7 @@ pub(super) struct AuditedEntry {
 impl AuditedEntry {
     /// To be called before the entry is applied, while its lease has its keys.
     pub(super) fn read(log: &Log, applier: &Applier, entry: &Entry) -> Self {
-        let data = if entry.entry_type() == EntryType::EntryNormal { &entry.data[..] } else { &[] };
-        let request = RareRequest::decode(data).unwrap_or_default();
+        let request = RareRequest::of(entry);
         let keys = request.lease_revoke.as_ref().map_or_else(Vec::new, |revoke| {
             applier.lessor().with_keys(LeaseId(revoke.id), |keys| {
                 let selected = keys.filter(|key| log.config.policy.writes.overlap(key, b""));

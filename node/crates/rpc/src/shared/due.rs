@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
-/// The streams of one serving thread that must be woken. While there are any, a [`Relay`] exists.
+/// The streams of one serving thread that must be woken. While there are any, a [`Waking`] exists.
 #[derive(Clone, Default)]
 pub(crate) struct Due(Arc<Mutex<Vec<Arc<Notify>>>>);
 
@@ -25,17 +25,17 @@ impl Due {
             streams.push(stream.clone());
             if streams.len() == 1 {
                 drop(streams);
-                let relay = Relay(due.clone());
-                runtime.spawn(async move { drop(relay) });
+                let waking = Waking(due.clone());
+                runtime.spawn(async move { drop(waking) });
             }
         })
     }
 }
 
 /// Wakes the streams when it is dropped, which also happens if the runtime has stopped.
-struct Relay(Due);
+struct Waking(Due);
 
-impl Drop for Relay {
+impl Drop for Waking {
     fn drop(&mut self) {
         let streams = std::mem::take(&mut *self.0.0.lock());
         for stream in streams {

@@ -1,0 +1,266 @@
+//! A member whose disk hangs relays the calls of clients that have no other endpoint.
+
+use api::etcdserverpb::kv_client::KvClient;
+use api::v3lockpb::lock_client::LockClient;
+use api::v3lockpb::{LockRequest, UnlockRequest};
+use serde_json::Value;
+use testkit::pki::{Authority, Request};
+
+use super::*;
+use crate::api::wire::http1_with;
+
+const RELAYS: &str = "this member relays the calls of its clients to a peer";
+
+fn wait_for_relay(member: &Member) {
+    eventually("the relay", TIMEOUT, || {
+        let log = member.log_text();
+        if log.contains(RELAYS) { Ok(()) } else { Err(log) }
+    });
+}
+
+fn version_of(response: &pb::WatchResponse) -> Vec<(i64, Option<i64>)> {
+    let versions = |event: &api::mvccpb::Event| {
+        let version = event.kv.as_ref().expect("a pair").version;
+        (version, event.prev_kv.as_ref().map(|prior| prior.version))
+    };
+    response.events.iter().map(versions).collect()
+}
+
+#[test]
+fn a_hung_follower_serves_writes_reads_watches_leases_and_locks() {
+    serves_while_its_disk_hangs(1);
+}
+
+#[test]
+fn a_hung_leader_serves_writes_reads_watches_leases_and_locks() {
+    serves_while_its_disk_hangs(0);
+}
+
+fn serves_while_its_disk_hangs(place: usize) {
+    let Some((cluster, delays)) = start(&Spec::of(Kind::Quorate, 3)) else {
+        return report_skipped_test("relay", MISSING);
+    };
+    let sick = &cluster.members[place];
+    let healthy = &cluster.members[2];
+    let lock = |member: &Member| {
+        let request = LockRequest { name: "lock".into(), lease: grant(member, 300) };
+        let mut locks = LockClient::new(channel(&member.endpoint()));
+        runtime().spawn(async move { locks.lock(request).await })
+    };
+    let wait_for_keys = |wanted: usize| {
+        eventually("the keys of the lock", TIMEOUT, || {
+            let keys = sick.etcdctl().ok(&["get", "--prefix", "--keys-only", "lock/"]);
+            if keys.matches("lock/").count() == wanted { Ok(()) } else { Err(keys) }
+        });
+    };
+    let held = runtime().block_on(lock(healthy)).expect("no panic").expect("the lock is free");
+    let first_waiter = lock(sick);
+    wait_for_keys(2);
+    let second_waiter = lock(healthy);
+    wait_for_keys(3);
+    let mut early = watch(sick);
+
+    delays[place].set(HANGS);
+    put(healthy, "watched").expect("the others are a quorum");
+    // It waits at the sick member, and begins again at the peer.
+    assert_eq!(count(sick, "watched", false).expect("a linearizable read"), 1);
+    assert_eq!(version_of(&next(&mut early)), [(1, None)]);
+
+    put(sick, "watched").expect("a write");
+    assert_eq!(version_of(&next(&mut early)), [(2, Some(1))]);
+    let mut late = watch(sick);
+    put(sick, "watched").expect("a write");
+    put(sick, "own").expect("a write");
+    assert_eq!(count(sick, "own", true).expect("a serializable read"), 1);
+    for events in [&mut early, &mut late] {
+        assert_eq!(version_of(&next(events)), [(3, Some(2))]);
+    }
+    assert_eq!(renew(sick, grant(sick, 300)).expect("a renewal"), 300);
+    let body = br#"{"key":"b3du"}"#;
+    let json = http1_with(&sick.endpoint(), "POST", "/v3/kv/range", "Host: localhost", body);
+    assert!(json.contains(r#""count":"1""#), "{json}");
+    let revision = compact_all(sick);
+    runtime().block_on(async {
+        let mut go = as_go_client(sick).await;
+        let mut chunks = go.exchange("/etcdserverpb.KV/RangeStream").await.expect("it opens");
+        let range = pb::RangeRequest { key: "own".into(), ..Default::default() };
+        chunks.send_last(&range).expect("it is open");
+        let chunk = chunks.next::<pb::RangeStreamResponse>().await.expect("no error");
+        assert_eq!(chunk.and_then(|chunk| chunk.range_response).expect("a chunk").kvs.len(), 1);
+
+        // The cache of Kubernetes serves a consistent read only after this notification.
+        let mut stream = go.exchange("/etcdserverpb.Watch/Watch").await.expect("it opens");
+        stream.send(&create_watch(revision)).expect("it is open");
+        let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+        stream.send(&pb::WatchRequest { request_union: Some(progress) }).expect("it is open");
+        stream.next::<pb::WatchResponse>().await.expect("it is created");
+        let progress = tokio::time::timeout(TIMEOUT, stream.next::<pb::WatchResponse>()).await;
+        let progress = progress.expect("in time").expect("no error").expect("a response");
+        assert!(progress.header.expect("a header").revision >= revision);
+    });
+    let compacted = runtime().block_on(resume_watch(sick, revision - 1));
+    assert_eq!(compacted.compact_revision, revision);
+
+    let unlock = UnlockRequest { key: held.into_inner().key };
+    let mut locks = LockClient::new(channel(&sick.endpoint()));
+    runtime().block_on(locks.unlock(unlock)).expect("it is released");
+    let granted = runtime().block_on(async { tokio::time::timeout(TIMEOUT, first_waiter).await });
+    granted.expect("it has kept its place").expect("no panic").expect("no error");
+    assert!(!second_waiter.is_finished());
+
+    // Whoever tests the member must not take it for healthy.
+    assert!(!sick.etcdctl().run(&["endpoint", "health", "--command-timeout=1s"]).status.success());
+    assert_probe(sick, "/readyz", 503, "DiskHangs");
+    assert_eq!(grpc_health(sick), ServingStatus::Serving);
+
+    delays[place].set(Duration::ZERO);
+    wait_for_metric(sick, "quorate_withdrawn", 0.0);
+    put(sick, "watched").expect("it has returned");
+    for events in [&mut early, &mut late] {
+        assert_eq!(version_of(&next(events)), [(4, Some(3))], "no event comes twice");
+    }
+}
+
+/// The peer has dropped the token, because it was only used at the sick member.
+#[test]
+fn a_token_that_only_the_sick_member_knows_works_until_users_change() {
+    let spec = Spec::of(Kind::Quorate, 3).flag("--bcrypt-cost=4");
+    let Some(mut cluster) = Cluster::prepare(&spec) else {
+        return report_skipped_test("relay_with_token", MISSING);
+    };
+    let dir = cluster.dir().to_owned();
+    let delay = SyncDelay::of(&mut cluster.members[2], ".wal", &dir);
+    for member in &mut cluster.members[..2] {
+        member.set_flag("auth-token-ttl", "1");
+    }
+    cluster.start_all();
+    move_leader(&cluster, 0);
+    let sick = &cluster.members[2];
+    let mut client = Client::connect(&sick.endpoint());
+    client.add_users(&[]);
+    client.enable_auth();
+    let write = |caller| {
+        let request = pb::PutRequest { key: "watched".into(), ..Default::default() };
+        let mut kv = KvClient::new(client.channel.clone());
+        runtime()
+            .block_on(kv.put(client.by(caller, request)))
+            .map(drop)
+            .map_err(|error| error.code())
+    };
+    let watch = |caller| {
+        let requests = futures::stream::iter([create_watch(0)]).chain(futures::stream::pending());
+        let mut watches = WatchClient::new(client.channel.clone());
+        runtime()
+            .block_on(watches.watch(client.by(caller, requests)))
+            .expect("it opens")
+            .into_inner()
+    };
+    let mut events = watch(Caller::Root);
+    assert!(!next(&mut events).canceled);
+    let root = cluster.members[0].etcdctl().flag("--user", "root:root");
+    delay.set(HANGS);
+    root.ok(&["put", "k", "v"]);
+    wait_for_relay(sick);
+
+    assert_eq!(write(Caller::Root), Ok(()));
+    assert_eq!(next(&mut events).events.len(), 1);
+    assert_eq!(write(Caller::User), Err(Code::PermissionDenied));
+    assert_eq!(write(Caller::WithoutLogin), Err(Code::InvalidArgument));
+    assert!(next(&mut watch(Caller::User)).cancel_reason.contains("permission denied"));
+
+    root.ok(&["user", "delete", "user"]);
+    assert_eq!(write(Caller::User), Err(Code::Unauthenticated));
+    assert!(next(&mut watch(Caller::User)).cancel_reason.contains("invalid auth token"));
+    sick.etcdctl().flag("--user", "root:root").ok(&["put", "watched", "after a new login"]);
+    assert_eq!(next(&mut events).events.len(), 1, "a watch outlasts its token");
+    delay.set(Duration::ZERO);
+}
+
+#[test]
+fn the_peer_sees_the_certificate_and_gets_no_password_without_tls() {
+    let spec = Spec::of(Kind::Quorate, 3).flag("--bcrypt-cost=4");
+    let Some(mut cluster) = Cluster::prepare(&spec) else {
+        return report_skipped_test("relay_with_certificate", MISSING);
+    };
+    let dir = cluster.dir().to_owned();
+    let authority = Authority::new(&dir, "ca");
+    let issue =
+        |name| authority.issue(&Request { file: name, common_name: name, ..Request::default() });
+    let mut flags = authority.mutual_tls_flags(&issue("member"));
+    flags.retain(|flag| !flag.starts_with("--peer-"));
+    crate::tls::secure(&mut cluster, true, &flags);
+    let log_of = |member: &Member| dir.join(format!("{}.audit", member.name));
+    let delay = SyncDelay::of(&mut cluster.members[2], ".wal", &dir);
+    for member in &mut cluster.members {
+        member.set_flag("audit-log-path", &log_of(member).display().to_string());
+        member.spawn();
+    }
+    let [root_files, alice_files] = ["root", "alice"].map(issue);
+    let etcdctl = |place: usize, files: &testkit::pki::Files| {
+        let etcdctl = Etcdctl::new(&[cluster.members[place].endpoint()]).expect("it was found");
+        etcdctl
+            .flag("--cacert", authority.cert())
+            .flag("--cert", files.cert())
+            .flag("--key", files.key())
+    };
+    for place in 0..3 {
+        eventually("the start", TIMEOUT, || {
+            let output = etcdctl(place, &root_files).run(&["endpoint", "health"]);
+            if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
+        });
+    }
+    let root = etcdctl(0, &root_files);
+    root.ok(&["user", "add", "root:secret"]);
+    root.ok(&["user", "add", "alice", "--no-password"]);
+    root.ok(&["role", "add", "writer"]);
+    root.ok(&["role", "grant-permission", "writer", "write", "hers"]);
+    root.ok(&["user", "grant-role", "alice", "writer"]);
+    root.ok(&["auth", "enable"]);
+    delay.set(HANGS);
+    root.ok(&["put", "k", "v"]);
+    wait_for_relay(&cluster.members[2]);
+
+    let alice = etcdctl(2, &alice_files);
+    alice.ok(&["put", "hers", "v"]);
+    let denied = alice.run(&["put", "k", "v"]);
+    assert!(String::from_utf8_lossy(&denied.stderr).contains("permission denied"), "{denied:?}");
+    let line = eventually("the line of the write", TIMEOUT, || {
+        let logs =
+            cluster.members[..2].iter().flat_map(|member| std::fs::read_to_string(log_of(member)));
+        let logs: String = logs.collect();
+        let lines = logs.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        let mut puts = lines.filter(|line| line["method"] == "Put" && line["result"] == "OK");
+        puts.find(|line| line.to_string().contains("hers")).ok_or_else(|| logs.clone())
+    });
+    assert_eq!((&line["user"], &line["certificate"]), (&"alice".into(), &"alice".into()), "{line}");
+
+    let login = etcdctl(2, &root_files).flag("--user", "root:secret").flag("--dial-timeout", "1s");
+    assert!(!login.run(&["get", "k"]).status.success(), "the password has crossed a plain link");
+    delay.set(Duration::ZERO);
+}
+
+/// Everyone can learn the IDs of the members, but not the numbers of their processes.
+#[test]
+fn only_a_member_gets_a_tunnel_and_only_a_tunnel_can_name_a_user() {
+    let Some(cluster) = Cluster::start(&Spec::of(Kind::Quorate, 2).flag("--bcrypt-cost=4")) else {
+        return report_skipped_test("relay_for_members", MISSING);
+    };
+    let member = &cluster.members[0];
+    let status = cluster.members[1].etcdctl().json(&["endpoint", "status"]);
+    let from = &status[0]["Status"]["header"]["member_id"];
+    let request = format!(r#"{{"from":{from},"process":1,"is_audited":false,"client":{{}}}}"#);
+    let hex: String = request.bytes().map(|byte| format!("{byte:02x}")).collect();
+    let headers = format!("Host: peer\r\nUpgrade: quorate-tunnel\r\nX-Quorate-Tunnel: {hex}");
+    let peer_port = member.peer_url.trim_start_matches("http://");
+    let response = http1_with(peer_port, "GET", "/quorate/tunnel", &headers, b"");
+    assert!(response.contains("503") && response.contains("does not confirm"), "{response}");
+
+    let mut client = Client::connect(&member.endpoint());
+    client.add_users(&[]);
+    client.enable_auth();
+    let mut request = tonic::Request::new(pb::PutRequest { key: "k".into(), ..Default::default() });
+    let root = "*:cm9vdA==".parse().expect("ASCII");
+    request.metadata_mut().insert("quorate-relayed-user", root);
+    let denied = runtime().block_on(KvClient::new(client.channel.clone()).put(request));
+    assert_eq!(denied.expect_err("it has no token").message(), api::Error::UserEmpty.text());
+}
