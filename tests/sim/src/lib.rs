@@ -28,6 +28,7 @@ mod logs;
 mod members;
 mod model;
 mod operator;
+mod patience;
 mod promptness;
 mod properties;
 mod repairs;
@@ -80,6 +81,8 @@ pub enum Breakage {
     Stuck,
     /// A member that is cut off has `--auto-withdraw=false`.
     NoWithdrawal,
+    /// A member whose disk hangs has `--auto-withdraw=false`.
+    NoRelay,
 }
 
 #[derive(Debug, Clone, Copy, Default)]

@@ -38,6 +38,7 @@ pub fn run(subject: &Rc<Subject>, seed: u64, options: Options) -> Result<Report,
     world.spawn(operator::run(world.clone()));
     world.spawn(liveness::run(world.clone()));
     world.spawn(withdrawal::run(world.clone()));
+    world.spawn(withdrawal::check_relay(world.clone()));
     world.spawn(repairs::run(world.clone()));
     world.spawn(healing::run(world.clone()));
     let result = alternate(&world);

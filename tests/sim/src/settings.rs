@@ -125,7 +125,7 @@ impl Settings {
             settings.quota_bytes = None;
             settings.think_us = SECOND_US / 4;
         }
-        if breakage == Breakage::NoWithdrawal {
+        if matches!(breakage, Breakage::NoWithdrawal | Breakage::NoRelay) {
             settings.flags.push(("auto-withdraw", "false"));
         }
         settings

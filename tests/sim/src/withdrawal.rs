@@ -1,5 +1,7 @@
 //! Withdrawal: next to a healthy majority, a voter whose disk hangs or whose links fail keeps no
-//! client waiting. It serves a read, or rejects it so that the client goes elsewhere.
+//! Go client waiting. It serves a read, or rejects it so that the client goes elsewhere.
+//!
+//! Relay: if only its disk is at fault, it serves the writes and reads of any client that stays.
 
 use std::rc::Rc;
 
@@ -16,10 +18,13 @@ const SETTLED_US: u64 = 5 * SECOND_US;
 /// The deadline of etcd's clients.
 const ANSWER_US: u64 = 5 * SECOND_US;
 
+/// One write may wait for its deadline, if the member notices the fault only through that write.
+const RELAY_US: u64 = 15 * SECOND_US;
+
 const PAUSE_US: u64 = SECOND_US;
 
 pub(crate) async fn run(world: Rc<World>) {
-    let channel = Channel::new(&world);
+    let channel = Channel::of_kind(&world, true);
     while world.has_faults() {
         world.sleep(PAUSE_US).await;
         let Some(machine) = only_sick_voter(&world) else { continue };
@@ -34,6 +39,35 @@ pub(crate) async fn run(world: Rc<World>) {
         if took_us > ANSWER_US {
             let what = format!("n{machine} alone is sick, and needs {took_us} us for {reply:?}");
             world.violate("withdrawal", what);
+        }
+    }
+}
+
+pub(crate) async fn check_relay(world: Rc<World>) {
+    let channel = Channel::of_kind(&world, false);
+    // The voter that has failed every probe since then, and the headline before the first one.
+    let mut failing: Option<(MachineId, u64, u64)> = None;
+    while world.has_faults() {
+        world.sleep(PAUSE_US).await;
+        let is_of_disk = |effect| matches!(effect, Effect::Disk { .. });
+        let machine =
+            only_sick_voter(&world).filter(|_| world.cluster.borrow().effects().all(is_of_disk));
+        let Some(machine) = machine else { continue };
+        let began_us = world.now_us();
+        let headline_us = world.trace.borrow().last_headline_us();
+        let reply = liveness::probe(&channel, machine).await;
+        if !reply.as_ref().is_err_and(|error| error.code() == api::Code::Unavailable) {
+            world.reach("relay checked");
+            failing = None;
+            continue;
+        }
+        failing.take_if(|(other, _, before_us)| (*other, *before_us) != (machine, headline_us));
+        let (_, since_us, _) = *failing.get_or_insert((machine, began_us, headline_us));
+        if began_us - since_us > RELAY_US && world.trace.borrow().last_headline_us() == headline_us
+        {
+            let what =
+                format!("only the disk of n{machine} is sick, but its client gets {reply:?}");
+            world.violate("relay", what);
         }
     }
 }

@@ -70,6 +70,7 @@ fn deliberate_faults_violate_their_properties() {
     detects(Breakage::FalseAlarm, &["alarms"], &[]);
     detects(Breakage::Stuck, &["liveness"], &[]);
     detects(Breakage::NoWithdrawal, &["withdrawal"], &[]);
+    detects(Breakage::NoRelay, &["relay"], &["withdrawal"]);
 }
 
 fn subject() -> Rc<Subject> {

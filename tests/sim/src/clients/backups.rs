@@ -60,7 +60,7 @@ pub(super) async fn take(channel: Channel, machine: MachineId) {
 
 async fn receive(channel: &Channel, machine: MachineId) -> Result<Vec<u8>, Error> {
     let world = &channel.world;
-    let (connection, _) = Connection::open(world, machine, 64 << 10).await?;
+    let (connection, _) = Connection::open(world, machine, 64 << 10, true).await?;
     let token = world.root.borrow().as_ref().map(|login| login.token.clone());
     let (mut requests, mut responses) =
         connection.call("etcdserverpb.Maintenance/Snapshot", token.as_deref(), None).await?;

@@ -15,7 +15,7 @@ use crate::calls::{Call, Login, ROOT, Reply, Request, Response};
 use crate::promptness::{self, Stopwatch};
 use crate::properties::Observation;
 use crate::world::World;
-use crate::{Breakage, SECOND_US};
+use crate::{Breakage, SECOND_US, patience};
 
 /// The timeout of a call. Most are shorter than that of a member, so that clients give up calls that
 /// are still running.
@@ -27,6 +27,8 @@ const WINDOW_BYTES: u32 = 64 << 10;
 #[derive(Clone)]
 pub(crate) struct Channel {
     pub world: Rc<World>,
+    /// Whether it is etcd's Go client, which repeats a rejected call.
+    pub is_go: bool,
     connections: Rc<RefCell<BTreeMap<MachineId, Rc<Connection>>>>,
 }
 
@@ -40,7 +42,11 @@ pub(crate) struct Target<'a> {
 
 impl Channel {
     pub(crate) fn new(world: &Rc<World>) -> Channel {
-        Channel { world: world.clone(), connections: Rc::default() }
+        Channel::of_kind(world, world.one_in(2))
+    }
+
+    pub(crate) fn of_kind(world: &Rc<World>, is_go: bool) -> Channel {
+        Channel { world: world.clone(), is_go, connections: Rc::default() }
     }
 
     /// Makes a call, whose reply the properties check.
@@ -52,7 +58,11 @@ impl Channel {
         let Call { request, login } = self.tampered(call);
         let token = login.as_ref().map(|login| login.token.as_str());
         let stopwatch = Stopwatch::start(world, machine);
+        let began_us = world.now_us();
         let mut reply = methods::send(Target { channel: self, machine, token }, &request).await;
+        if matches!(reply, Err(Error::Withdrawn | Error::NotExecuted)) {
+            patience::check(world, machine, self.is_go, &request, world.now_us() - began_us);
+        }
         // A member with a damaged log may fail in any way.
         if reply.is_err() && world.cluster.borrow().nodes[&machine].is_lost {
             reply = Err(Error::Stopped);
@@ -163,7 +173,8 @@ impl Channel {
         if let Some(connection) = self.connections.borrow().get(&machine) {
             return Ok(connection.clone());
         }
-        let (connection, _) = Connection::open(&self.world, machine, WINDOW_BYTES).await?;
+        let (connection, _) =
+            Connection::open(&self.world, machine, WINDOW_BYTES, self.is_go).await?;
         // Another call may have been faster.
         Ok(self.connections.borrow_mut().entry(machine).or_insert(Rc::new(connection)).clone())
     }

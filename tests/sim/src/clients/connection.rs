@@ -28,6 +28,8 @@ const HEADER_BYTES: usize = 5;
 /// It is closed when it is dropped.
 pub(super) struct Connection {
     pub opened_us: u64,
+    /// Whether it has the metadata of etcd's Go client, which a member may send away.
+    is_go: bool,
     requests: SendRequest<Bytes>,
     task: AbortHandle,
 }
@@ -56,6 +58,7 @@ impl Connection {
         world: &Rc<World>,
         machine: MachineId,
         window_bytes: u32,
+        is_go: bool,
     ) -> Result<(Connection, PingPong), Error> {
         let address = SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, machine as u8), CLIENT_PORT);
         let opened_us = world.now_us();
@@ -72,7 +75,7 @@ impl Connection {
         let pings = connection.ping_pong().expect("it is taken once");
         let (connection, task) = abortable(connection);
         world.spawn(connection.map(drop));
-        Ok((Connection { opened_us, requests, task }, pings))
+        Ok((Connection { opened_us, is_go, requests, task }, pings))
     }
 
     /// Begins a call, with the headers that are given.
@@ -85,6 +88,9 @@ impl Connection {
         let mut head = http::Request::post(format!("http://member/{method}"))
             .header("content-type", "application/grpc")
             .header("te", "trailers");
+        if self.is_go {
+            head = head.header("user-agent", "grpc-go/1.82.1").header("client-api-version", "3.7");
+        }
         if let Some(token) = token {
             head = head.header("token", token);
         }

@@ -120,7 +120,8 @@ async fn open_stream(
     machine: MachineId,
     window_bytes: u32,
 ) -> Result<(Connection, h2::PingPong, Requests, Responses), Error> {
-    let opened = world.within(PING_TIMEOUT_US, Connection::open(world, machine, window_bytes));
+    let opened = Connection::open(world, machine, window_bytes, world.one_in(2));
+    let opened = world.within(PING_TIMEOUT_US, opened);
     let (connection, pings) = opened.await.ok_or(Error::Timeout)??;
     let token = world.root.borrow().as_ref().map(|login| login.token.clone());
     let (requests, responses) =

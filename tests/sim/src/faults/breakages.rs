@@ -5,13 +5,14 @@ use std::rc::Rc;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use bytes::Bytes;
+use simkernel::DiskFault;
 
 use super::conditions::{impose, isolate};
 use super::crashes::{Crash, crash};
 use super::database;
 use crate::calls::Request;
 use crate::clients::{self, Channel};
-use crate::cluster::Effect;
+use crate::cluster::{DATA, Effect};
 use crate::world::World;
 use crate::{Breakage, FAULTS_TO_US, SECOND_US, workloads};
 
@@ -55,6 +56,10 @@ pub(super) async fn run(world: Rc<World>) {
             impose(&world, Vec::new(), effects, FAULTS_TO_US).await;
         }
         Breakage::NoWithdrawal => isolate(&world, 1, FAULTS_TO_US).await,
+        Breakage::NoRelay => {
+            let hangs = Effect::Disk { machine: 1, prefix: DATA, fault: DiskFault::Hangs };
+            impose(&world, vec![1], vec![hangs], FAULTS_TO_US).await;
+        }
         _ => {}
     }
 }
