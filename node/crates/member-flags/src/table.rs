@@ -64,7 +64,7 @@ pub const FLAGS: &[Flag] = flags! {
     "auto-repair" Bool, "true", Never, Local, Extra, "Replace a damaged database by that of a peer, if the log is intact.";
     "repair-diverged" Bool, "false", Never, Local, Extra, "No effect: a member whose hash differs from that of a majority keeps its database.";
     "scrub-interval" Duration, "24h", Never, Local, Extra, "Time between two slow passes that search the database for damage and compare the hashes of the members (0 turns them off).";
-    "auto-withdraw" Bool, "true", Never, Local, Extra, "Send clients to the other members while this one is cut off or falls behind, and those may do better.";
+    "auto-withdraw" Bool, "true", Never, Local, Extra, "Relay calls to a healthy member while this one falls behind, and send Go clients away while it is cut off.";
     "index-cache-min-bytes" Int, "67108864", Never, Local, Extra, "From this size of the database on, keep a cache of the key index in the data directory, with which a start does not read all values (<0 turns it off).";
 
     ["Clustering"]

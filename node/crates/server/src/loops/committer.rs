@@ -131,6 +131,11 @@ impl Control {
         })
     }
 
+    /// Whether the last commit has failed.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.progress.lock().failure.is_some()
+    }
+
     /// Whether no commit fails or hangs.
     pub(crate) fn is_writable(&self) -> bool {
         let progress = self.progress.lock();

@@ -194,6 +194,7 @@ impl RaftLoop {
     fn tick(&self, ticks: u32, inputs: &mut Inputs, kept: &mut Kept) {
         inputs.add_due_ticks(ticks);
         self.progress.ticked(self.node.may_be_deposed());
+        self.progress.set_database_fails(self.committer.has_failed());
         self.pinned.drop_expired();
         inputs.is_fit_to_lead =
             Some(self.committer.is_writable() && !self.health.should_not_lead());

@@ -214,7 +214,7 @@ fn health(member: &Weak<Member>, registry: &mut Registry) {
         )
         .gauge(
             "quorate_withdrawn",
-            "1 while this member sends its clients to the others, otherwise 0.",
+            "1 while this member relays the calls of its clients or sends them to the others, otherwise 0.",
             |verdict| verdict.service.is_withdrawn(),
         )
         .register(registry);

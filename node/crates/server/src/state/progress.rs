@@ -53,8 +53,9 @@ pub struct RaftProgress {
     turns_since_status: AtomicU32,
     /// The number of [`EveryTurn`] guards.
     every_turn: AtomicU32,
-    /// As of the last status, the applier is behind by too many bytes.
+    /// As of the last status, the applier is behind by too many bytes, or has stopped at a disk that fails.
     overloaded: AtomicBool,
+    does_database_fail: AtomicBool,
     /// The last term in which this leader has begun a transfer by itself; 0 if there was none.
     handed_over: AtomicU64,
     status: RwLock<Arc<Status>>,
@@ -103,6 +104,7 @@ impl RaftProgress {
             turns_since_status: AtomicU32::new(0),
             every_turn: AtomicU32::new(0),
             overloaded: AtomicBool::new(false),
+            does_database_fail: AtomicBool::new(false),
             handed_over: AtomicU64::new(0),
             status: RwLock::default(),
             leadership: watch::Sender::new(SoftState { leader: None, role: Role::Follower, term }),
@@ -186,8 +188,8 @@ impl RaftProgress {
         Ok(())
     }
 
-    /// Whether the applier is behind by too many bytes. A stall alone is no overload: the requests
-    /// that wait succeed if it ends in time.
+    /// A stall alone is no overload: the requests that wait succeed if it ends in time. A full disk stays
+    /// full, and they would only take the space of the log.
     fn is_overloaded(&self) -> bool {
         self.overloaded.load(Ordering::Relaxed)
     }
@@ -251,6 +253,11 @@ impl RaftProgress {
         if ticks.may_be_deposed { ticks.last } else { ticks.last + self.pause_min }
     }
 
+    /// Called by the raft loop at each tick: whether the last commit of the database has failed.
+    pub(crate) fn set_database_fails(&self, does_fail: bool) {
+        self.does_database_fail.store(does_fail, Ordering::Relaxed);
+    }
+
     /// Called by the raft loop with [`raftnode::Effects::hands_over`].
     pub(crate) fn set_handed_over(&self, term: u64) {
         self.handed_over.store(term, Ordering::Relaxed);
@@ -282,7 +289,9 @@ impl RaftProgress {
         if ticked || turns >= TURNS_PER_STATUS || self.every_turn.load(Ordering::Relaxed) > 0 {
             self.turns_since_status.store(0, Ordering::Relaxed);
             let status = make();
-            let overloaded = status.unapplied_bytes > UNAPPLIED_BYTES_MAX;
+            let is_blocked =
+                status.apply_stalled && self.does_database_fail.load(Ordering::Relaxed);
+            let overloaded = is_blocked || status.unapplied_bytes > UNAPPLIED_BYTES_MAX;
             self.overloaded.store(overloaded, Ordering::Relaxed);
             *self.status.write() = Arc::new(status);
         } else {
@@ -338,6 +347,16 @@ impl RaftProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stall_rejects_proposals_only_if_the_database_fails() {
+        let progress = RaftProgress::new(MemberId(1), Duration::from_secs(1), 1, 0);
+        for (does_fail, expected) in [(false, Ok(())), (true, Err(api::Error::TooManyRequests))] {
+            progress.set_database_fails(does_fail);
+            progress.offer_status(true, || Status { apply_stalled: true, ..Status::default() });
+            assert_eq!(progress.admit_proposal(), expected);
+        }
+    }
 
     #[test]
     fn the_running_time_stands_still_during_a_pause() {

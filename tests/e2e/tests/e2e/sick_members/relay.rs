@@ -121,6 +121,22 @@ fn serves_while_its_disk_hangs(place: usize) {
     }
 }
 
+#[test]
+fn a_compaction_waits_until_the_watches_of_a_sick_voter_have_moved() {
+    let Some((cluster, delays)) = start(&Spec::of(Kind::Quorate, 3)) else {
+        return report_skipped_test("compaction_before_relay", MISSING);
+    };
+    let healthy = &cluster.members[0];
+    let mut events = watch(&cluster.members[1]);
+    delays[1].set(HANGS);
+    for key in ["watched", "other", "other"] {
+        put(healthy, key).expect("the others are a quorum");
+    }
+    compact_all(healthy);
+    assert_eq!(version_of(&next(&mut events)), [(1, None)]);
+    delays[1].set(Duration::ZERO);
+}
+
 /// The peer has dropped the token, because it was only used at the sick member.
 #[test]
 fn a_token_that_only_the_sick_member_knows_works_until_users_change() {
