@@ -42,6 +42,13 @@ impl Messages {
         self.joined.extend_from_slice(&data);
     }
 
+    /// The length of the next message, once its beginning has arrived.
+    pub(crate) fn next_length(&self) -> Option<usize> {
+        let head = if self.joined.is_empty() { &self.whole[..] } else { &self.joined[..] };
+        let [_, length @ ..] = head.first_chunk::<HEAD_BYTES>()?;
+        Some(u32::from_be_bytes(*length) as usize)
+    }
+
     /// The next complete message.
     pub(crate) fn next(&mut self) -> Result<Option<Bytes>, Error> {
         let head = if self.joined.is_empty() { &self.whole[..] } else { &self.joined[..] };

@@ -422,28 +422,39 @@ impl Exchange {
     /// [`Exchange::next`] for a caller that passes messages and statuses on as they are. The outer
     /// error is always [`Error::Broken`].
     pub async fn next_encoded(&mut self) -> Result<Result<Option<Bytes>, Failure>, Error> {
+        loop {
+            if let Some(message) = self.messages.next()? {
+                return Ok(Ok(Some(message)));
+            }
+            if !self.receive_data().await? {
+                let Receive::Open { headers, body } = &mut self.receive else {
+                    unreachable!("it has ended")
+                };
+                return Ok(finish(headers, body).await?.map(|()| None));
+            }
+        }
+    }
+
+    /// Waits for the beginning of the next message, and returns its length; 0 if there is none. The
+    /// server sends no more than the stream's window until the caller goes on.
+    pub async fn next_length(&mut self) -> Result<usize, Error> {
+        while self.messages.next_length().is_none() && self.receive_data().await? {}
+        Ok(self.messages.next_length().unwrap_or(0))
+    }
+
+    /// Returns false if there is no more data.
+    async fn receive_data(&mut self) -> Result<bool, Error> {
         if let Receive::Waiting(answer) = &mut self.receive {
             let (head, body) =
                 answer.await.map_err(|error| Error::broken("no response", error))?.into_parts();
             self.receive = Receive::Open { headers: head.headers, body };
         }
-        let Receive::Open { headers, body } = &mut self.receive else {
-            unreachable!("opened just now")
-        };
-        loop {
-            if let Some(message) = self.messages.next()? {
-                return Ok(Ok(Some(message)));
-            }
-            match body.data().await {
-                Some(data) => {
-                    let data =
-                        data.map_err(|error| Error::broken("the stream was interrupted", error))?;
-                    release(body, data.len(), self.received.as_deref())?;
-                    self.messages.push(data);
-                }
-                None => return Ok(finish(headers, body).await?.map(|()| None)),
-            }
-        }
+        let Receive::Open { body, .. } = &mut self.receive else { unreachable!("opened just now") };
+        let Some(data) = body.data().await else { return Ok(false) };
+        let data = data.map_err(|error| Error::broken("the stream was interrupted", error))?;
+        release(body, data.len(), self.received.as_deref())?;
+        self.messages.push(data);
+        Ok(true)
     }
 }
 

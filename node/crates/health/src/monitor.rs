@@ -51,6 +51,13 @@ const READ_TIMED_OUT: u32 = 14;
 /// before this member learns of the new leader.
 const PEERS_SERVE_MIN: u32 = 2;
 
+/// Checks in a row that the peer of a relay may fail, unless it is down. A change opens all tunnels
+/// again, and on a busy machine that work would make the next check late too.
+const RELAY_MISSES_MAX: u32 = 3;
+
+/// Samples between two checks while that peer passes them. Each costs several handshakes.
+const RELAY_CHECK_PAUSE: u32 = 4;
+
 /// Samples for which a new leader may need to serve the read that waited for it.
 const NEW_LEADER_GRACE: u32 = 2;
 
@@ -123,6 +130,8 @@ pub struct Peers {
     pub leader_serves: bool,
     /// The ID of one that has served the read, and accepts relayed calls.
     pub relay: Option<u64>,
+    /// Whether the one to which this member relays now refuses connections.
+    pub is_relay_down: bool,
 }
 
 impl Peers {
@@ -163,6 +172,9 @@ pub struct Monitor {
     /// [`Service::Serving`] unless it rejects calls.
     rejection: Service,
     relay: Option<u64>,
+    /// The last checks in a row that `relay` has failed.
+    relay_misses: u32,
+    since_check: u32,
     /// Samples since a read that had stalled was served; `None` if there was none.
     since_recovery: Option<u32>,
     /// Samples since the last relay has ended; `None` if there was none.
@@ -192,6 +204,7 @@ impl Monitor {
         let do_peers_serve = self.peers.is_some_and(|peers| peers.serving > 0);
         self.peers_served = if do_peers_serve { self.peers_served.saturating_add(1) } else { 0 };
         self.since_read = self.since_read.saturating_add(1);
+        self.since_check = self.since_check.saturating_add(1);
         self.since_recovery = self.since_recovery.map(|samples| samples.saturating_add(1));
         self.since_return = self.since_return.map(|samples| samples.saturating_add(1));
         self.read_waited = self.read_waited.map(|samples| samples.saturating_add(1));
@@ -255,7 +268,12 @@ impl Monitor {
 
     /// Returns whether the caller must check the peers now, and abandon a check that is running.
     pub fn begins_check(&mut self, is_running: bool) -> bool {
-        let begins = self.wants_peers() && (!is_running || self.is_check_outdated);
+        let is_settled = self.relay.is_some() && self.relay_misses == 0;
+        let is_due = self.wants_peers() && (!is_settled || self.since_check >= RELAY_CHECK_PAUSE);
+        let begins = is_due && (!is_running || self.is_check_outdated);
+        if begins {
+            self.since_check = 0;
+        }
         self.is_check_outdated &= !begins;
         begins
     }
@@ -276,10 +294,15 @@ impl Monitor {
         let previous = self.peers.replace(peers);
         // A peer that is late once must not bring clients back to a member that still stalls.
         let ends_rejection = self.rejection.rejects() && !self.advice().rejects();
-        let ends_relay = self.relay.is_some() && peers.relay.is_none();
-        self.has_doubted_check = (ends_rejection || ends_relay) && !self.has_doubted_check;
+        self.has_doubted_check = ends_rejection && !self.has_doubted_check;
         if self.has_doubted_check {
             self.peers = previous;
+        }
+        if self.relay.is_some() {
+            self.relay_misses = if peers.relay == self.relay { 0 } else { self.relay_misses + 1 };
+            if peers.is_relay_down || self.relay_misses > RELAY_MISSES_MAX {
+                self.set_relay(peers.relay);
+            }
         }
         self.end_remedies();
     }
@@ -413,11 +436,12 @@ impl Monitor {
         let are_peers_better = self.peers_served >= PEERS_SERVE_MIN;
         let is_stuck = self.read_waited >= Some(READ_STALLED) && !self.is_leader_new();
         let is_sick = is_stuck && are_peers_better || self.is_disk_slow || self.last.is_damaged;
-        if self.relay.is_none() && peers.relay.is_some() && is_sick && self.may_withdraw() {
+        let relay = peers.relay.filter(|_| is_sick && !self.has_doubted_check);
+        if self.relay.is_none() && relay.is_some() && self.may_withdraw() {
             let is_relapse = self.since_return.is_some_and(|samples| samples < RELAPSE_WINDOW);
             self.relapse_wait =
                 if is_relapse { RELAPSE_WAIT_MAX.min(self.relapse_wait + RELAPSE_WAIT) } else { 0 };
-            self.relay = peers.relay;
+            self.set_relay(relay);
         }
 
         let has_just_recovered =
@@ -441,16 +465,22 @@ impl Monitor {
             }
             let is_sick =
                 self.is_stalled || self.is_disk_slow || self.last.is_damaged || self.wait_left > 0;
-            let is_wanted = is_sick && self.may_withdraw();
-            self.relay = self.peers.filter(|_| is_wanted).and_then(|peers| peers.relay);
-            if self.relay.is_none() {
-                self.since_return = Some(0);
-                self.wait_left = 0;
+            if !is_sick || !self.may_withdraw() {
+                self.set_relay(None);
             }
         }
         if !self.wants_peers() {
             // The next stall must not be judged by what the peers did during this one.
             self.peers = None;
+        }
+    }
+
+    fn set_relay(&mut self, relay: Option<u64>) {
+        self.relay = relay;
+        self.relay_misses = 0;
+        if relay.is_none() {
+            self.since_return = Some(0);
+            self.wait_left = 0;
         }
     }
 }

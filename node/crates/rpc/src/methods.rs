@@ -164,7 +164,8 @@ methods! {
         "v3lockpb.Lock" {
             "Lock" at "/v3/lock/lock": unary(v3lockpb::LockRequest) => lock::lock,
                 audit: |lock| subjects::lock(&lock.name, lock.lease),
-                needs: |_| CheckedByHandler, is_write: |_| true, relay: |_| Relay::Lock;
+                needs: |_| CheckedByHandler, is_write: |_| true,
+                relay: |lock| lock::relay(lock.lease);
             "Unlock" at "/v3/lock/unlock": unary(v3lockpb::UnlockRequest) => lock::unlock,
                 audit: |unlock| subjects::deletion(std::slice::from_ref(&unlock.key)),
                 needs: |_| CheckedByHandler;
@@ -173,7 +174,8 @@ methods! {
             "Campaign" at "/v3/election/campaign":
                 unary(v3electionpb::CampaignRequest) => election::campaign,
                 audit: |campaign| subjects::lock(&campaign.name, campaign.lease),
-                needs: |_| CheckedByHandler, is_write: |_| true, relay: |_| Relay::Lock;
+                needs: |_| CheckedByHandler, is_write: |_| true,
+                relay: |campaign| lock::relay(campaign.lease);
             "Proclaim" at "/v3/election/proclaim":
                 unary(v3electionpb::ProclaimRequest) => election::proclaim,
                 audit: |proclaim| subjects::proclaim(proclaim.leader.as_ref()),

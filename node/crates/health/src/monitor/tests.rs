@@ -5,8 +5,15 @@ use super::*;
 const BOTH_SERVE: Peers = Peers { serving: 2, ..NONE_BETTER };
 const ONE_RELAYS: Peers = Peers { relay: Some(2), ..BOTH_SERVE };
 const BOTH_SILENT: Peers = Peers { silent: 2, ..NONE_BETTER };
-const NONE_BETTER: Peers =
-    Peers { voters: 3, serving: 0, silent: 0, down: 0, leader_serves: false, relay: None };
+const NONE_BETTER: Peers = Peers {
+    voters: 3,
+    serving: 0,
+    silent: 0,
+    down: 0,
+    leader_serves: false,
+    relay: None,
+    is_relay_down: false,
+};
 
 struct Member {
     monitor: Monitor,
@@ -184,16 +191,20 @@ fn a_slow_or_damaged_member_relays_and_rejects_nothing() {
 }
 
 #[test]
-fn the_relay_follows_its_peers_and_outlasts_one_failed_check() {
+fn the_relay_stays_with_a_peer_that_is_late_and_leaves_one_that_is_down() {
     let mut member = Member::stalled(true, ONE_RELAYS);
     let other = Peers { relay: Some(3), ..BOTH_SERVE };
-    for (peers, relay) in
-        [(BOTH_SERVE, Some(2)), (other, Some(3)), (BOTH_SERVE, Some(3)), (BOTH_SERVE, None)]
-    {
-        member.peers = peers;
-        member.run(1);
-        assert_eq!(member.monitor.relay(), relay, "{peers:?}");
+    let mut check = |peers, times| {
+        (0..times).for_each(|_| member.monitor.peers_checked(peers));
+        member.monitor.relay()
+    };
+    for _ in 0..3 {
+        assert_eq!(check(other, RELAY_MISSES_MAX), Some(2));
+        assert_eq!(check(ONE_RELAYS, 1), Some(2));
     }
+    assert_eq!(check(other, RELAY_MISSES_MAX + 1), Some(3));
+    assert_eq!(check(Peers { is_relay_down: true, ..ONE_RELAYS }, 1), Some(2));
+    assert_eq!(check(BOTH_SERVE, RELAY_MISSES_MAX + 1), None);
 }
 
 #[test]
@@ -235,7 +246,7 @@ fn an_unstable_member_returns_when_no_peer_accepts_its_calls() {
         member.run(1);
         assert_eq!(member.verdict(), (Service::Relaying, vec![Cause::Unstable]));
         member.peers = peers;
-        member.run(2);
+        member.run(RELAY_CHECK_PAUSE + RELAY_MISSES_MAX);
         assert_eq!(member.verdict(), (Service::Serving, vec![]));
     }
 }

@@ -143,10 +143,12 @@ impl WatchStream {
         self.hub().supply(number, from, through, events)
     }
 
-    /// The other member has compacted what this watcher needs. That cancels it only if it is ahead
-    /// of this store; otherwise it gets its events when the store catches up.
-    pub fn supply_compacted(&self, number: i64, compact_revision: i64) {
-        self.hub().supply_compacted(number, compact_revision);
+    /// Cancels a watcher that needs what the other member has compacted. With `waits`, one that has no
+    /// later revision than this store stays, and gets its events if the store catches up.
+    ///
+    /// Returns whether the watcher has ended.
+    pub fn supply_compacted(&self, number: i64, compact_revision: i64, waits: bool) -> bool {
+        self.hub().supply_compacted(number, compact_revision, waits)
     }
 
     /// Sends each watcher a progress notification, so that its client can resume it from there.

@@ -7,8 +7,7 @@
 //! ```
 //!
 //! A watcher never leaves its hub. Whichever source has a revision first delivers it, and the other
-//! one is ignored up to there. So the supply can begin, fail and end at any time without a loss, and
-//! a compaction at the other member costs nothing but time.
+//! one is ignored up to there. So the supply can begin, fail and end at any time without a loss.
 
 use api::etcdserverpb as pb;
 use api::mvccpb;
@@ -96,19 +95,25 @@ impl WatchHub {
         })
     }
 
-    pub(super) fn supply_compacted(&self, number: i64, compact_revision: i64) {
+    pub(super) fn supply_compacted(&self, number: i64, compact_revision: i64, waits: bool) -> bool {
         self.with(|hub, wakes| {
             let key = key_of(number);
-            let Some(watcher) = hub.watchers.get(&key) else { return };
-            let is_ahead = watcher.filter.min_revision > hub.current + 1;
-            if watcher.state != WatcherState::Synced || !is_ahead {
-                return;
+            let watcher = hub.watchers.get(&key);
+            let Some(watcher) = watcher.filter(|watcher| watcher.state != WatcherState::Compacted)
+            else {
+                return true;
+            };
+            let is_ahead = watcher.supplied > hub.current;
+            if waits && !is_ahead || watcher.next_revision(hub.current) >= compact_revision {
+                return false;
             }
-            let watched = watcher.watched.clone();
-            if hub.set_compacted(key, compact_revision, wakes) {
+            let synced = (watcher.state == WatcherState::Synced).then(|| watcher.watched.clone());
+            let is_cancelled = hub.set_compacted(key, compact_revision, wakes);
+            if let Some(watched) = synced.filter(|_| is_cancelled) {
                 hub.synced.remove(&watched, key);
             }
-        });
+            is_cancelled
+        })
     }
 }
 

@@ -287,6 +287,10 @@ async fn divert<Q, T, R: Future<Output = Option<Result<T, Status>>>>(
     relayed: impl Fn() -> R,
 ) -> Result<Option<T>, Status> {
     let rule = (rules.while_withdrawn)(request);
+    if call.origin.is_relayed && (rules.relay)(request) == Relay::Lock {
+        // Its key would get the lock without this member noticing. The peer repeats the call.
+        return Err(api::Error::Stopped.into());
+    }
     while !rules.always_admitted {
         // The peer writes the line in its audit log.
         if (rules.relay)(request) != Relay::Never

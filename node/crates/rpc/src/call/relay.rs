@@ -25,14 +25,14 @@ use server::member::access::Vouched;
 use crate::call::context::{CallInfo, Context};
 use crate::call::stream::{Encode, Responses, Sender};
 use crate::call::tunnel;
-use crate::limits::memory::Line;
+use crate::limits::memory::{Held, Line, Memory, SMALL_BYTES_MAX};
 use crate::status::Status;
 
 /// Request metadata in a tunnel: a [`Vouched`] as `<version or *>:<user in base64>`.
 pub(crate) const USER_METADATA: &str = "quorate-relayed-user";
 
 /// After a peer has failed, the time for the monitor to find another one.
-const NEXT_PEER_WAIT: Duration = Duration::from_millis(1500);
+const NEXT_PEER_WAIT: Duration = Duration::from_secs(3);
 
 /// The pause before a call is repeated at the same peer.
 const REPEAT_PAUSE: Duration = Duration::from_millis(100);
@@ -54,7 +54,8 @@ pub(crate) enum Relay {
     Password,
     /// It is repeated, also as soon as another peer or this member is the better place.
     Read,
-    /// It is repeated. It stays while its peer lives, because a cancellation costs its place in a queue.
+    /// It is repeated, and finds its key again. It stays until its peer fails or ends it, because a
+    /// cancellation costs its place in a queue.
     Lock,
     /// The handler relays the requests on the stream.
     ByHandler,
@@ -122,13 +123,14 @@ pub(crate) async fn stream(
     let (mut exchange, mut next) =
         first_response(context, call, path, Relay::Read, request).await?;
     let (sender, responses) = Sender::new(&context.shared.memory, MESSAGES_WAITING, encode);
+    let memory = context.shared.memory.clone();
     tokio::spawn(async move {
         while let Ok(Some(message)) = next {
             if !sender.message(&Encoded(message)).await {
                 return;
             }
             next = tokio::select! {
-                next = exchange.next_encoded() => next.map_or_else(|_| Err(lost()), passed_on),
+                next = receive(&memory, &mut exchange) => next.map_or_else(|_| Err(lost()), passed_on),
                 () = sender.closed() => return,
             };
         }
@@ -144,10 +146,6 @@ async fn first_response(
     relay: Relay,
     request: &Encoded,
 ) -> Option<(Exchange, Result<Option<Bytes>, Status>)> {
-    let memory = &context.shared.memory;
-    if relay == Relay::Read && !memory.has_room(Line::Reads) {
-        drop(memory.wait(Line::Reads).await);
-    }
     let is_repeatable = matches!(relay, Relay::Read | Relay::Lock);
     loop {
         let vouched = context.member.vouch_for(&call.credentials);
@@ -155,7 +153,7 @@ async fn first_response(
         if exchange.send_last(request).is_ok() {
             mark!("call is relayed");
             let first = tokio::select! {
-                first = exchange.next_encoded() => first,
+                first = receive(&context.shared.memory, &mut exchange) => first,
                 () = ends(context, peer), if relay == Relay::Read => continue,
             };
             call.origin.is_ahead.store(true, Ordering::Relaxed);
@@ -170,6 +168,26 @@ async fn first_response(
         mark!("relayed call is repeated");
         tokio::time::sleep(REPEAT_PAUSE).await;
     }
+}
+
+/// Receives the next message. A large one waits for memory as the result of a local read does, and
+/// counts until it is dropped.
+pub(crate) async fn receive(
+    memory: &Arc<Memory>,
+    exchange: &mut Exchange,
+) -> Result<Result<Option<Bytes>, Failure>, client::Error> {
+    let length = exchange.next_length().await?;
+    if length <= SMALL_BYTES_MAX {
+        return exchange.next_encoded().await;
+    }
+    let must_wait = !memory.has_room(Line::Reads) || memory.has_waiters(Line::Reads);
+    let turn = if must_wait { Some(memory.wait(Line::Reads).await) } else { None };
+    // Twice while it arrives, because its buffer grows by doubling, and its client gets a copy.
+    let _spare = Held::without_limit(memory, length);
+    let held = Held::without_limit(memory, length);
+    drop(turn);
+    let message = exchange.next_encoded().await?;
+    Ok(message.map(|message| message.map(|message| held.attach_to(message))))
 }
 
 /// Begins a call at the peer, with the client's metadata. `None` if no peer takes it.

@@ -19,15 +19,12 @@ use crate::origin::{Origin, Tunnel};
 /// The bytes of a relayed stream that this member holds while its client does not read.
 const WINDOW_BYTES: u32 = 256 * 1024;
 
-/// The time to open a tunnel.
-const OPEN_TIME_MAX: Duration = Duration::from_secs(2);
-
 /// How often a tunnel to a peer that is no longer the relay checks whether that peer is gone.
 const PEER_POLL: Duration = Duration::from_millis(500);
 
 /// Returns the tunnel of this client to `peer`, and opens it if necessary.
 pub(crate) async fn to(context: &Context, origin: &Arc<Origin>, peer: MemberId) -> Option<Tunnel> {
-    let deadline = Instant::now() + OPEN_TIME_MAX;
+    let deadline = Instant::now() + context.member.config.raft.request_timeout();
     let tunnel = async {
         let mut slot = origin.tunnel.lock().await;
         let is_usable = |tunnel: &Tunnel| tunnel.peer == peer && tunnel.connection.is_open();

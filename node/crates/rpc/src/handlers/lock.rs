@@ -10,7 +10,14 @@ use super::kv;
 use super::mutex::{self, without_code};
 use crate::call::context::Context;
 use crate::call::handled::Deleting;
+use crate::call::relay::Relay;
 use crate::status::Status;
+
+/// How a call for a lock or an election is relayed. Without a lease, each repetition would grant one,
+/// and wait behind the key of the last.
+pub(crate) fn relay(lease: i64) -> Relay {
+    if lease == 0 { Relay::Once } else { Relay::Lock }
+}
 
 /// `Lock.Lock`: returns when the lease holds the lock.
 pub(crate) async fn lock(

@@ -52,6 +52,10 @@ impl Peers {
             relay: at_least(Answer::Relaying)
                 .max_by_key(|id| (Some(*id) == relay, *id == leader))
                 .map(|id| id.0),
+            is_relay_down: others
+                .iter()
+                .zip(&answers)
+                .any(|(id, answer)| Some(*id) == relay && *answer == Answer::Down),
         }
     }
 

@@ -98,7 +98,7 @@ fn serves_while_its_disk_hangs(place: usize) {
         let progress = progress.expect("in time").expect("no error").expect("a response");
         assert!(progress.header.expect("a header").revision >= revision);
     });
-    let compacted = runtime().block_on(resume_watch(sick, revision - 1));
+    let compacted = runtime().block_on(resume_watch(sick, 2));
     assert_eq!(compacted.compact_revision, revision);
 
     let unlock = UnlockRequest { key: held.into_inner().key };
@@ -135,6 +135,74 @@ fn a_compaction_waits_until_the_watches_of_a_sick_voter_have_moved() {
     compact_all(healthy);
     assert_eq!(version_of(&next(&mut events)), [(1, None)]);
     delays[1].set(Duration::ZERO);
+}
+
+#[test]
+fn a_lock_that_has_moved_returns_when_its_peer_gets_sick() {
+    let Some((cluster, delays)) = start(&Spec::of(Kind::Quorate, 3)) else {
+        return report_skipped_test("lock_returns", MISSING);
+    };
+    let lock = |member: &Member| {
+        let request = LockRequest { name: "lock".into(), lease: grant(member, 300) };
+        let mut locks = LockClient::new(channel(&member.endpoint()));
+        runtime().spawn(async move { locks.lock(request).await })
+    };
+    let [leader, first, other] = &cluster.members[..] else { panic!("three members") };
+    let held = runtime().block_on(lock(other)).expect("no panic").expect("the lock is free");
+    delays[1].set(HANGS);
+    put(other, "k").expect("the others are a quorum");
+    wait_for_relay(first);
+    let waiter = lock(first);
+    let started = r#"grpc_server_started_total{grpc_method="Lock",grpc_service="v3lockpb.Lock",grpc_type="unary"}"#;
+    wait_for_metric(leader, started, 1.0);
+    delays[1].set(Duration::ZERO);
+    wait_for_metric(first, "quorate_withdrawn", 0.0);
+
+    delays[0].set(HANGS);
+    let unlock = UnlockRequest { key: held.into_inner().key };
+    let mut locks = LockClient::new(channel(&other.endpoint()));
+    runtime().block_on(locks.unlock(unlock)).expect("it is released");
+    let granted = runtime().block_on(async { tokio::time::timeout(TIMEOUT, waiter).await });
+    granted.expect("in time").expect("no panic").expect("no error");
+    delays[0].set(Duration::ZERO);
+}
+
+#[test]
+fn large_lists_through_the_relay_wait_for_memory() {
+    const LIMIT_BYTES: u64 = 128 << 20;
+    let Some(mut cluster) = Cluster::prepare(&Spec::of(Kind::Quorate, 3)) else {
+        return report_skipped_test("relay_memory", MISSING);
+    };
+    let dir = cluster.dir().to_owned();
+    let delay = SyncDelay::of(&mut cluster.members[2], ".wal", &dir);
+    cluster.members[2].limit_memory(LIMIT_BYTES);
+    cluster.start_all();
+    let sick = &cluster.members[2];
+    let mut kv = client(&cluster.endpoints()[..1]);
+    for number in 0..4 {
+        let key = format!("large/{number}").into();
+        let put = pb::PutRequest { key, value: vec![0; 1 << 20].into(), ..Default::default() };
+        runtime().block_on(kv.put(put)).expect("written");
+    }
+    delay.set(HANGS);
+    put(&cluster.members[0], "k").expect("the others are a quorum");
+    wait_for_relay(sick);
+    let before = sick.peak_memory_bytes();
+    let list = async |_| {
+        let range = pb::RangeRequest {
+            key: "large/".into(),
+            range_end: "large0".into(),
+            ..Default::default()
+        };
+        let mut connection = client::Connection::open(&sick.endpoint()).await?;
+        let method = connection.method("/etcdserverpb.KV/Range")?;
+        connection.call(method, client::framed(&range), false).await
+    };
+    let lists = runtime().block_on(futures::future::try_join_all((0..60).map(list)));
+    assert!(lists.expect("all succeed").iter().all(|reply| reply.bytes > 4 << 20));
+    let grown = sick.peak_memory_bytes() - before;
+    assert!(grown < LIMIT_BYTES, "{grown} bytes");
+    delay.set(Duration::ZERO);
 }
 
 /// The peer has dropped the token, because it was only used at the sick member.

@@ -63,7 +63,7 @@ fn a_watcher_gets_each_event_once_from_whichever_store_has_it_first() {
 }
 
 #[test]
-fn a_compaction_at_the_peer_cancels_only_a_watcher_that_is_ahead() {
+fn a_compaction_at_the_peer_first_cancels_only_a_watcher_that_is_ahead() {
     let mut store = Fixture::new();
     let (own, _) = stream(&store);
     own.create(&request("a", "", 0));
@@ -75,12 +75,13 @@ fn a_compaction_at_the_peer_cancels_only_a_watcher_that_is_ahead() {
     own.request_progress();
     assert_eq!(messages(&own).len(), 2, "no revision is that of both watchers");
 
-    for needed in &needs {
-        own.supply_compacted(needed.watch_id, 9);
-    }
+    assert!(!own.supply_compacted(needs[0].watch_id, 9, true));
+    assert!(own.supply_compacted(needs[1].watch_id, 9, true));
     store.put("a", "1");
     let seen = messages(&own).into_iter();
     let seen =
         seen.map(|message| (message.watch_id, message.compact_revision, message.events.len()));
     assert_eq!(Vec::from_iter(seen), [(1, 9, 0), (0, 0, 1)]);
+    assert!(!own.supply_compacted(needs[0].watch_id, 3, false), "it no longer needs that");
+    assert!(own.supply_compacted(needs[0].watch_id, 9, false));
 }

@@ -35,6 +35,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// A response waits this long for a client that does not read. Then its memory is released.
 const FULL_WAIT: Duration = Duration::from_secs(1);
 
+/// A watcher whose next revision the peer has compacted waits this long for this member's own store, as
+/// it would with etcd. Then it is cancelled: its client's other calls work, so it would go on with old data.
+const STRANDED_TIME_MAX: Duration = Duration::from_secs(10);
+
 /// The supply of one stream.
 pub(super) struct Supply<'a> {
     context: &'a Context,
@@ -54,6 +58,14 @@ struct Copies<'a> {
     exchange: Exchange,
     copies: BTreeMap<i64, Copy>,
     last_number: i64,
+    /// The watchers that the peer cannot supply, the oldest first.
+    stranded: Vec<Stranded>,
+}
+
+struct Stranded {
+    number: i64,
+    compact_revision: i64,
+    since: Instant,
 }
 
 struct Copy {
@@ -131,8 +143,13 @@ impl<'a> Supply<'a> {
         let path = "/etcdserverpb.Watch/Watch";
         let Relayed { exchange, peer } =
             relay::open(self.context, self.call, path, Relay::ByHandler, vouched).await?;
-        let mut copies =
-            Copies { stream: self.stream, exchange, copies: BTreeMap::new(), last_number: 0 };
+        let mut copies = Copies {
+            stream: self.stream,
+            exchange,
+            copies: BTreeMap::new(),
+            last_number: 0,
+            stranded: Vec::new(),
+        };
         let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut ends = std::pin::pin!(relay::ends(self.context, peer));
@@ -150,9 +167,10 @@ impl<'a> Supply<'a> {
                     // The peer does not answer while a copy begins after its current revision.
                     self.answer_progress();
                     copies.request_progress()?;
+                    copies.end_stranded()?;
                 }
-                response = copies.exchange.next::<pb::WatchResponse>() => {
-                    let response = response.ok()??;
+                received = relay::receive(&self.context.shared.memory, &mut copies.exchange) => {
+                    let response = pb::WatchResponse::decode(received.ok()?.ok()??).ok()?;
                     copies.receive(&response).await?;
                     if is_progress(&response) {
                         self.answer_progress();
@@ -195,7 +213,10 @@ impl Copies<'_> {
             }
         } else if response.compact_revision != 0 {
             mark!("peer has compacted what a relayed watcher needs");
-            self.stream.supply_compacted(number, response.compact_revision);
+            let compact_revision = response.compact_revision;
+            if !self.stream.supply_compacted(number, compact_revision, true) {
+                self.stranded.push(Stranded { number, compact_revision, since: Instant::now() });
+            }
             self.cancel(number)?;
         } else if response.canceled {
             // If the permission has ended, this member cancels the watcher when it applies that.
@@ -227,6 +248,17 @@ impl Copies<'_> {
                 Supplied::Full | Supplied::Gap => return None,
             }
         }
+    }
+
+    /// A watcher that this member's store has moved on meanwhile gets a copy on the next stream.
+    fn end_stranded(&mut self) -> Option<()> {
+        let mut have_ended = true;
+        for stranded in self.stranded.extract_if(.., |one| one.since.elapsed() > STRANDED_TIME_MAX)
+        {
+            have_ended &=
+                self.stream.supply_compacted(stranded.number, stranded.compact_revision, false);
+        }
+        have_ended.then_some(())
     }
 
     fn cancel(&mut self, watch_id: i64) -> Option<()> {
