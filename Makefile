@@ -24,7 +24,7 @@
 #   make bench-operator
 #                 the operator: time to Ready, write outages, API requests, memory; ARGS="--quick", ARGS="--only many --json"
 #   make bench-faults
-#                 what Go clients notice of a sick member, next to etcd; needs root; ARGS="disk-hang --programs quorate"
+#                 what each kind of client loses at a sick member, next to etcd; needs root; ARGS="disk-hang stall-4"
 #   make bench-backup
 #                 backup and restore of 1 GB next to etcd's tools; needs 6 GB in the temporary directory
 #   make images   OCI layouts of quorate and quorate-operator, at target/images
@@ -136,7 +136,7 @@ bench-operator: need-rust need-go
 
 # With QUORATE_BIN, that program is measured and no other is built.
 bench-faults: need-rust need-go
-	@cargo xtask tools etcd faultload
+	@cargo xtask tools etcd faultload patroni-3.0 patroni-4.1
 	cargo build --workspace --all-targets
 	@$(TARGET)/debug/bench-faults --check $(ARGS)
 	$(if $(QUORATE_BIN),,$(BUILD_RELEASE) --bin quorate)

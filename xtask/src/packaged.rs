@@ -20,6 +20,8 @@ const TOOLS: &[(&str, Install)] = &[
     ("moto", install::python),
     // Patroni and the client libraries in Python.
     ("applications", install::python),
+    ("patroni-3.0", install::python),
+    ("patroni-4.1", install::python),
     ("postgresql", postgresql),
     ("jetcd", install::maven),
     ("etcd-client", etcd_client),
@@ -50,6 +52,9 @@ pub(crate) const CYCLONEDX: &str = "cyclonedx";
 
 /// The emulator of Azure Blob Storage, for the long suite `clouds`. It is installed only if it is named.
 pub(crate) const AZURITE: &str = "azurite";
+
+/// The tools that only `make bench-faults` needs. They are installed only if they are named.
+pub(crate) const PATRONI: &[&str] = &["patroni-3.0", "patroni-4.1"];
 
 /// The tools that only the long suite `clients` needs. They are installed only if they are named.
 pub(crate) const CLIENTS: &[&str] = &["python-suites", "node-suites", "client-suites"];

@@ -44,7 +44,7 @@ const STEPS: &[Step] = &[
     step("bench-size", 2, "make bench-size ARGS='--keys 100000 --many 50000'"),
     step("bench-backup", 1, "make bench-backup"),
     // A fault of the disk, of the network and of the process.
-    step("bench-faults", 2, "make bench-faults ARGS='disk-hang-leader isolated-leader pause-follower'"),
+    step("bench-faults", 3, "make bench-faults ARGS='disk-hang-leader isolated-leader pause-follower'"),
     step("bench-operator", 3, "make bench-operator ARGS='--quick --only outages'"),
     // These two test what is around the programs, so they save the time of further optimised builds.
     step("kubernetes", 18, "make kube-scenarios IMAGES=--quick"),

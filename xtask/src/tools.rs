@@ -177,7 +177,7 @@ const TOOLSETS: &[Toolset] = &[
             version: None,
         }],
     },
-    // The application of `make bench-faults`, with etcd's Go client.
+    // The application of `make bench-faults`, with its gRPC clients.
     Toolset {
         name: "faultload",
         module: "tests/tools/go-clients",
@@ -710,7 +710,7 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
             .filter(|name| !NODE.contains(name) && *name != releases::LATEST)
             .filter(|name| !packaged::APPLICATIONS.contains(name) && !MIGRATION.contains(name))
             .filter(|name| *name != packaged::CYCLONEDX)
-            .filter(|name| *name != packaged::AZURITE)
+            .filter(|name| *name != packaged::AZURITE && !packaged::PATRONI.contains(name))
             .filter(|name| *name != NEXT_RELEASE)
             .filter(|name| !OF_LONG_SUITES.contains(name) && !packaged::CLIENTS.contains(name))
             .collect(),

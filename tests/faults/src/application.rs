@@ -1,4 +1,4 @@
-//! The process with etcd's Go client. `tests/tools/go-clients/faultload/main.go` lists its commands.
+//! The process with the gRPC clients. `tests/tools/go-clients/faultload/main.go` lists its commands.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -14,7 +14,7 @@ use testkit::Process;
 /// Longer than all timeouts of one command together.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// All waits of a run are waits for the application, so that one place notices an interruption.
+/// All waits during a fault are waits for the application, so that one place notices an interruption.
 #[derive(Debug)]
 pub(crate) struct Application {
     process: Process,

@@ -5,7 +5,6 @@ use std::io::Write as _;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -26,37 +25,34 @@ const COLD_VALUE_BYTES: usize = 12_000;
 
 const FLOOD_VALUE_BYTES: usize = 100;
 
-/// The time that is added to each sync of a member.
-#[derive(Debug, Default)]
-pub(crate) struct SyncDelay(AtomicU64);
+/// The second of the fault in which its second step happens.
+const SECOND_STEP_S: u64 = 10;
+
+/// A fault that comes and goes begins again after this time.
+const PERIOD_S: u64 = 10;
+
+/// The delay of each sync at the disk that is slow at the moment, and how long that disk stays slow.
+const MOVING_DELAY: Duration = Duration::from_millis(800);
+const MOVING_STAY_S: u64 = 8;
+
+/// Long enough for the slow disk to move twice.
+pub(crate) const ABANDONED_TTL_S: u64 = 20;
 
 #[derive(Debug)]
 pub(crate) struct Injector<'a> {
     scenario: &'a Scenario,
-    sync_delay: &'a SyncDelay,
+    /// Whether a fault that comes and goes is away at the moment.
+    is_pausing: bool,
     /// Keeps the log pipe open while it has no reader.
     log_pipe: Option<File>,
     log_reader: Option<Process>,
 }
 
-impl SyncDelay {
-    pub(crate) fn get(&self) -> Duration {
-        Duration::from_millis(self.0.load(Ordering::Relaxed))
-    }
-
-    fn set(&self, delay: Duration) {
-        self.0.store(delay.as_millis() as u64, Ordering::Relaxed);
-    }
-}
-
 impl<'a> Injector<'a> {
     /// Prepares what must be in place before member 0 starts.
-    pub(crate) fn new(
-        scenario: &'a Scenario,
-        sync_delay: &'a SyncDelay,
-        site: &mut Site,
-    ) -> Result<Self> {
-        let mut injector = Injector { scenario, sync_delay, log_pipe: None, log_reader: None };
+    pub(crate) fn new(scenario: &'a Scenario, site: &mut Site) -> Result<Self> {
+        let mut injector =
+            Injector { scenario, is_pausing: false, log_pipe: None, log_reader: None };
         let mut launcher = Vec::new();
         match scenario.fault {
             Fault::CpuQuota | Fault::Flood => {
@@ -102,6 +98,9 @@ impl<'a> Injector<'a> {
     }
 
     pub(crate) fn begin(&mut self, site: &Site, application: &mut Application) -> Result<()> {
+        if self.scenario.fault == Fault::SlowDiskMoves {
+            application.execute(&format!("abandon {ABANDONED_TTL_S}"))?;
+        }
         for sick in self.scenario.sick.members() {
             self.begin_at(sick, site, application)?;
         }
@@ -117,15 +116,20 @@ impl<'a> Injector<'a> {
         };
         match self.scenario.fault {
             Fault::None => {}
-            Fault::DiskHangs | Fault::DiskHangsAndRemoval => site.disks[sick].freeze()?,
-            Fault::SyncsTake(delay) => self.sync_delay.set(delay),
+            Fault::DiskHangs | Fault::DiskHangsAndRemoval | Fault::DiskStalls(_) => {
+                site.disks[sick].freeze()?
+            }
+            Fault::SyncsTake(delay) => site.sync_delays[&sick].set(delay),
+            Fault::SlowDiskMoves => move_slow_disk(site, 0),
             Fault::DiskFails => site.disks[sick].abort()?,
             Fault::DiskFull => {
                 site.disks[sick].fill()?;
                 application.execute("grow")?;
             }
             Fault::CutFromLeader => both_ways(self.scenario.sick.leader(), "drop")?,
-            Fault::Isolated => peers.try_for_each(|peer| both_ways(peer, "drop"))?,
+            Fault::Isolated | Fault::LinksStall(_) => {
+                peers.try_for_each(|peer| both_ways(peer, "drop"))?
+            }
             Fault::Deaf => peers.try_for_each(|peer| host.filter(peer, "drop"))?,
             Fault::ClosedPort => {
                 let rule = format!("tcp dport {PEER_PORT} drop");
@@ -159,16 +163,37 @@ impl<'a> Injector<'a> {
                 // Whole pages first, and then the rest of the last one.
                 while pipe.write(&[b'\n'; 4096]).is_ok() {}
                 while pipe.write(b"\n").is_ok() {}
-                application.execute("compact")?;
+                application.execute("compact-old")?;
             }
             Fault::Clock => set_clock(site, HOUR_S)?,
         }
         Ok(())
     }
 
-    /// The second step of some faults.
-    pub(crate) fn proceed(&self, site: &Site, application: &mut Application) -> Result<()> {
+    /// Takes the step of this second of the fault, if it has one.
+    pub(crate) fn proceed(
+        &mut self,
+        second: u64,
+        site: &mut Site,
+        application: &mut Application,
+    ) -> Result<()> {
         match self.scenario.fault {
+            Fault::DiskStalls(_) | Fault::LinksStall(_) if second.is_multiple_of(PERIOD_S) => {
+                self.is_pausing = false;
+                self.begin(site, application)
+            }
+            Fault::DiskStalls(seconds) | Fault::LinksStall(seconds)
+                if second % PERIOD_S == seconds =>
+            {
+                self.end(site)?;
+                self.is_pausing = true;
+                Ok(())
+            }
+            Fault::SlowDiskMoves => {
+                move_slow_disk(site, second);
+                Ok(())
+            }
+            _ if second != SECOND_STEP_S => Ok(()),
             // Member 1 leads.
             Fault::DiskHangsAndRemoval => application.execute("remove 2"),
             Fault::LogBlocked if self.scenario.sick == Sick::Follower => {
@@ -180,11 +205,18 @@ impl<'a> Injector<'a> {
     }
 
     pub(crate) fn end(&mut self, site: &mut Site) -> Result<()> {
+        if self.is_pausing {
+            return Ok(());
+        }
         for sick in self.scenario.sick.members() {
             match self.scenario.fault {
                 Fault::None | Fault::FilesUsedUp => {}
-                Fault::DiskHangs | Fault::DiskHangsAndRemoval => site.disks[sick].thaw()?,
-                Fault::SyncsTake(_) => self.sync_delay.set(Duration::ZERO),
+                Fault::DiskHangs | Fault::DiskHangsAndRemoval | Fault::DiskStalls(_) => {
+                    site.disks[sick].thaw()?
+                }
+                Fault::SyncsTake(_) | Fault::SlowDiskMoves => {
+                    site.sync_delays[&sick].set(Duration::ZERO)
+                }
                 Fault::DiskFails => {
                     site.members[sick].kill();
                     site.disks[sick].mount_again()?;
@@ -192,6 +224,7 @@ impl<'a> Injector<'a> {
                 Fault::DiskFull => site.disks[sick].free()?,
                 Fault::CutFromLeader
                 | Fault::Isolated
+                | Fault::LinksStall(_)
                 | Fault::Deaf
                 | Fault::ClosedPort
                 | Fault::Loses(_)
@@ -217,6 +250,13 @@ impl<'a> Injector<'a> {
         cat.arg(log_pipe(site)).stdin(Stdio::null()).stdout(log);
         self.log_reader = Some(Process::spawn(&mut cat));
         Ok(())
+    }
+}
+
+fn move_slow_disk(site: &Site, second: u64) {
+    let slow = (second / MOVING_STAY_S) as usize % MEMBERS;
+    for (member, delay) in &site.sync_delays {
+        delay.set(if *member == slow { MOVING_DELAY } else { Duration::ZERO });
     }
 }
 

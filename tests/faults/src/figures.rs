@@ -5,20 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::diagnosis::Diagnosis;
-use crate::record::{Call, Record, Session, Watch};
+use crate::losses::Losses;
+use crate::record::{Call, Hold, Record, Session, Watch};
+use crate::ways::Way;
 
 /// Calls count if they start this many seconds after the beginning of the fault, or later.
 pub(crate) const GRACE_S: f64 = 5.0;
 
-/// The deadline of a call. One that starts less than this before the end of the fault does not count,
-/// because that end could save it.
-const CALL_TIMEOUT_S: f64 = 5.0;
-
 /// The error with which a member promises that it has not executed a write.
 const NOT_EXECUTED: &str = "there is no connection available";
 
+/// Unless a field names another way, calls, watches and sessions are those of the client with all endpoints.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Figures {
+    pub(crate) losses: BTreeMap<Way, Losses>,
+    pub(crate) one_endpoint: OneEndpoint,
     /// The calls that count, and their errors.
     pub(crate) calls: usize,
     pub(crate) errors: BTreeMap<String, usize>,
@@ -37,24 +38,40 @@ pub(crate) struct Figures {
     pub(crate) has_removed_member: bool,
     /// The longest time in which the client began no call, which only a busy machine makes long.
     pub(crate) client_pause_s: f64,
+    pub(crate) has_compacted: bool,
+    pub(crate) abandoned_lease_s: Option<f64>,
 }
 
-/// Violations of the guarantees, during the whole run.
+/// Of the calls that the client with one endpoint began during the fault, and of its watches.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct OneEndpoint {
+    pub(crate) failed_calls: usize,
+    /// Those from [`GRACE_S`] on.
+    pub(crate) failed_calls_after_grace: usize,
+    /// The median duration of the writes or that of the reads, whichever is longer.
+    pub(crate) median_s: f64,
+    pub(crate) watch_delay_s: f64,
+}
+
+/// Violations of the guarantees for any client, during the whole run.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Wrong {
     /// Acknowledged writes that a member does not have with their revision.
     pub(crate) lost: usize,
     /// Writes that were executed twice, or although their error denies it.
     pub(crate) duplicated: usize,
-    /// Events that a watch has missed, repeated or received out of order.
+    /// Events that a watch has missed, repeated or received out of order, without an error.
     pub(crate) events: usize,
     pub(crate) stale_reads: usize,
+    /// Pairs of clients that held one lock at the same time.
+    pub(crate) shared_locks: usize,
 }
 
 impl Figures {
     pub(crate) fn new(record: &Record, diagnosis: Diagnosis, restarts: usize) -> Figures {
-        let counted = record.began + GRACE_S..record.ended - CALL_TIMEOUT_S;
-        let calls = || record.calls.iter().filter(|call| counted.contains(&call.start));
+        // The end of the fault could save a later call.
+        let counted = record.began + GRACE_S..record.ended - Way::All.call_timeout_s();
+        let calls = || calls_of(record, Way::All).filter(|call| counted.contains(&call.start));
         let mut errors = BTreeMap::new();
         for error in calls().filter_map(|call| call.error.clone()) {
             *errors.entry(error).or_default() += 1;
@@ -66,10 +83,17 @@ impl Figures {
             member.keys.as_ref().and(member.returned).map(|at| at.max(last))
         });
         Figures {
+            losses: BTreeMap::new(),
+            one_endpoint: OneEndpoint::new(record),
             calls: calls().count(),
             errors,
-            watch_delay_s: watch_delay_s(record),
-            sessions: record.sessions.clone(),
+            watch_delay_s: watch_delay_s(record, Way::All),
+            sessions: record
+                .sessions
+                .iter()
+                .filter(|session| session.way == Way::All)
+                .cloned()
+                .collect(),
             diagnosis,
             wrong: Wrong::new(record),
             leader_changes: record.terms.values().filter(is_in_fault).count(),
@@ -78,6 +102,8 @@ impl Figures {
             restarts,
             has_removed_member: record.members.iter().any(|member| member.is_removed),
             client_pause_s: client_pause_s(record),
+            has_compacted: record.has_compacted,
+            abandoned_lease_s: record.abandoned_lease_s,
         }
     }
 
@@ -88,8 +114,30 @@ impl Figures {
     /// Of the sessions at these members: how many have ended or were revoked, and how many there are.
     pub(crate) fn sessions_lost(&self, is_chosen: impl Fn(usize) -> bool) -> (usize, usize) {
         let chosen = || self.sessions.iter().filter(|session| is_chosen(session.member));
-        let lost = chosen().filter(|session| session.has_ended || session.is_revoked);
+        let lost = chosen().filter(|session| session.is_lost());
         (lost.count(), chosen().count())
+    }
+}
+
+impl OneEndpoint {
+    fn new(record: &Record) -> OneEndpoint {
+        let calls = |from_s: f64| {
+            let counted = record.began + from_s..record.ended;
+            calls_of(record, Way::One).filter(move |call| counted.contains(&call.start))
+        };
+        let failed = |from_s| calls(from_s).filter(|call| call.error.is_some()).count();
+        let median_s = |is_write: bool| {
+            let chosen = calls(0.0).filter(|call| call.key.is_some() == is_write);
+            let mut durations: Vec<f64> = chosen.map(|call| call.end - call.start).collect();
+            durations.sort_by(f64::total_cmp);
+            durations.get(durations.len() / 2).copied().unwrap_or_default()
+        };
+        OneEndpoint {
+            failed_calls: failed(0.0),
+            failed_calls_after_grace: failed(GRACE_S),
+            median_s: median_s(true).max(median_s(false)),
+            watch_delay_s: watch_delay_s(record, Way::One),
+        }
     }
 }
 
@@ -113,29 +161,49 @@ impl Wrong {
         }
         let written = stores().flat_map(BTreeMap::values).map(|key| key.revision).collect();
         wrong.events = record.watches.iter().map(|watch| wrong_events(watch, &written)).sum();
+        wrong.shared_locks = shared_locks(&record.holds);
         wrong
     }
 
-    pub(crate) fn total(&self) -> usize {
-        self.lost + self.duplicated + self.events + self.stale_reads
+    pub(crate) fn counts(&self) -> [usize; 5] {
+        [self.lost, self.duplicated, self.events, self.stale_reads, self.shared_locks]
     }
+}
+
+fn calls_of(record: &Record, way: Way) -> impl Iterator<Item = &Call> {
+    record.calls.iter().filter(move |call| call.way == way)
+}
+
+fn shared_locks(holds: &[Hold]) -> usize {
+    let pairs = holds
+        .iter()
+        .enumerate()
+        .flat_map(|(index, first)| holds[index + 1..].iter().map(move |second| (first, second)));
+    let overlap = |(first, second): &(&Hold, &Hold)| {
+        first.lock == second.lock && first.start < second.end && second.start < first.end
+    };
+    pairs.filter(overlap).count()
 }
 
 fn wrong_events(watch: &Watch, written: &BTreeSet<i64>) -> usize {
     let received: BTreeSet<i64> = watch.events.iter().map(|event| event.revision).collect();
+    let is_reported = |revision: &i64| {
+        watch.compacted.iter().any(|&(first, end)| (first..end).contains(revision))
+    };
     let disorder = watch.events.windows(2).filter(|pair| pair[0].revision >= pair[1].revision);
-    written.difference(&received).count() + disorder.count()
+    written.difference(&received).filter(|revision| !is_reported(revision)).count()
+        + disorder.count()
 }
 
 fn client_pause_s(record: &Record) -> f64 {
-    let starts = record.calls.iter().map(|call| call.start);
+    let starts = calls_of(record, Way::All).map(|call| call.start);
     let mut starts: Vec<f64> = starts.filter(|start| *start < record.ended).collect();
     starts.sort_by(f64::total_cmp);
     starts.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max)
 }
 
 /// The time before the first proof belongs to the write, and shows in its result.
-fn watch_delay_s(record: &Record) -> f64 {
+fn watch_delay_s(record: &Record, way: Way) -> f64 {
     let events = || record.watches.iter().flat_map(|watch| &watch.events);
     let is_acknowledged = |call: &&Call| call.key.is_some() && call.error.is_none();
     let responses =
@@ -144,7 +212,9 @@ fn watch_delay_s(record: &Record) -> f64 {
     for (revision, at) in responses.chain(events().map(|event| (event.revision, event.at))) {
         proven.entry(revision).and_modify(|first| *first = first.min(at)).or_insert(at);
     }
-    events().map(|event| event.at - proven[&event.revision]).fold(0.0, f64::max)
+    let watches = record.watches.iter().filter(|watch| watch.way == way);
+    let of_way = watches.flat_map(|watch| &watch.events);
+    of_way.map(|event| event.at - proven[&event.revision]).fold(0.0, f64::max)
 }
 
 #[cfg(test)]
@@ -171,6 +241,7 @@ mod tests {
             calls: writes.map(call).into(),
             watches: vec![Watch {
                 events: writes.map(|(_, revision)| Event { revision, at: 21.5 }).into(),
+                ..Watch::default()
             }],
             members: vec![member(43.0), member(41.0)],
             ..Record::default()
@@ -190,7 +261,7 @@ mod tests {
     #[test]
     fn each_violation_is_counted() {
         let wrong = |change: fn(&mut Record)| {
-            let Wrong { lost, duplicated, events, stale_reads } = figures(change).wrong;
+            let Wrong { lost, duplicated, events, stale_reads, .. } = figures(change).wrong;
             [lost, duplicated, events, stale_reads]
         };
         assert_eq!(wrong(|_| {}), [0, 0, 0, 0]);
@@ -203,6 +274,44 @@ mod tests {
         let stale: fn(&mut Record) =
             |record| record.calls.push(Call { revision: 2, known: 3, ..Call::default() });
         assert_eq!(wrong(stale), [0, 0, 0, 1]);
+    }
+
+    #[test]
+    fn only_an_event_that_is_reported_as_compacted_may_be_missing() {
+        let missed = |compacted| {
+            let change = |record: &mut Record| {
+                record.watches[0].events.clear();
+                record.watches[0].compacted = vec![compacted];
+            };
+            figures(change).wrong.events
+        };
+        assert_eq!([(1, 2), (2, 3), (2, 4)].map(missed), [2, 1, 0]);
+    }
+
+    #[test]
+    fn a_lock_has_one_holder_at_a_time() {
+        let hold =
+            |(lock, start, end): (&str, f64, f64)| Hold { lock: lock.to_owned(), start, end };
+        let shared = |last| {
+            let holds = [("a", 1.0, 40.0), ("b", 1.0, 50.0), last].map(hold).into();
+            figures(|record| record.holds = holds).wrong.shared_locks
+        };
+        assert_eq!([("a", 40.1, 40.6), ("a", 39.9, 40.4), ("a", 5.0, 5.5)].map(shared), [0, 1, 1]);
+    }
+
+    #[test]
+    fn the_client_with_one_endpoint_has_figures_of_its_own() {
+        let figures = figures(|record| {
+            let read = |start| Call { way: Way::One, start, end: start + 2.0, ..Call::default() };
+            let failed = |start| Call { error: Some("timeout".into()), ..read(start) };
+            record.calls.extend([failed(9.0), failed(14.0), read(20.0), failed(39.0)]);
+            let events = vec![Event { revision: 2, at: 28.0 }];
+            record.watches.push(Watch { way: Way::One, events, ..Watch::default() });
+        });
+        let one = &figures.one_endpoint;
+        assert_eq!((one.failed_calls, one.failed_calls_after_grace), (2, 1));
+        assert_eq!((one.median_s, one.watch_delay_s), (2.0, 7.0));
+        assert_eq!((figures.calls, figures.watch_delay_s), (2, 0.5));
     }
 
     #[test]

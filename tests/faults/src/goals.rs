@@ -1,14 +1,22 @@
 //! The goals of Quorate, as a function from the figures of a run to its misses.
 //!
 //! Times and counts also depend on the load of the machine. So only a wrong result is a failure, and
-//! a missed goal only if etcd has done better in the same scenario.
+//! a missed goal only if etcd has done better in the same scenario. The goals for the client with one
+//! endpoint are an exception: etcd is so far from most of them that the comparison would prove nothing.
 
-use crate::figures::Figures;
-use crate::scenarios::{Fault, Goal, Scenario, Sick};
+use crate::figures::{Figures, GRACE_S, Wrong};
+use crate::scenarios::{Fault, Goal, SLUGGISH, Scenario, Sick};
 
 pub(crate) const EXPLAIN_S_MAX: u64 = 10;
 
 const WATCH_DELAY_S_MAX: f64 = 5.0;
+
+/// The median of the calls at a member with slow syncs, which must not wait for them.
+const MEDIAN_S_MAX: f64 = 0.05;
+
+/// A new leader starts the TTL of each lease again. This allows for one hand-over when the fault
+/// begins, and for no later one.
+const LEASE_EXTENSION_S_MAX: f64 = 5.0;
 
 /// One change takes the leadership from a sick member, and an election may need a second one.
 const LEADER_CHANGES_MAX: usize = 2;
@@ -29,11 +37,20 @@ struct Measure {
     max: f64,
 }
 
+impl Miss {
+    pub(crate) fn failure(text: String) -> Miss {
+        Miss { text, is_failure: true }
+    }
+}
+
 /// The wrong results of a run of Quorate, and the goals that it has missed. `etcd` has the figures of
 /// the same scenario, if it ran with etcd too.
 pub(crate) fn misses(scenario: &Scenario, figures: &Figures, etcd: Option<&Figures>) -> Vec<Miss> {
-    let wrong = wrong_results(scenario, figures).into_iter();
-    let mut misses: Vec<Miss> = wrong.map(|text| Miss { text, is_failure: true }).collect();
+    let mut misses = wrong_results(scenario, figures);
+    misses.extend(wrong_diagnosis(scenario, figures).map(Miss::failure));
+    if scenario.fault == Fault::SlowDiskMoves {
+        misses.extend(late_expiry(figures, etcd).map(Miss::failure));
+    }
     let of_etcd = etcd.map(|etcd| measures(scenario, etcd));
     for (index, Measure { name, value, max }) in measures(scenario, figures).into_iter().enumerate()
     {
@@ -73,32 +90,78 @@ pub(crate) fn misses(scenario: &Scenario, figures: &Figures, etcd: Option<&Figur
     misses
 }
 
-fn wrong_results(scenario: &Scenario, figures: &Figures) -> Vec<String> {
-    let mut results = Vec::new();
-    let mut expect = |holds: bool, result: String| results.extend((!holds).then_some(result));
-    let wrong = &figures.wrong;
-    expect(wrong.total() == 0, format!("guarantees were violated: {wrong:?}"));
-    expect(figures.calls > 0, "the client made no call".to_owned());
-
-    let others = &figures.diagnosis.others;
-    if scenario.causes.is_empty() {
-        expect(others.is_empty(), format!("explain reported {others:?} without a fault"));
-    } else {
+/// The goals that the client with one endpoint has missed. Each fails its cell.
+pub(crate) fn of_one_endpoint(scenario: &Scenario, figures: &Figures) -> Vec<String> {
+    let one = &figures.one_endpoint;
+    let mut missed = Vec::new();
+    let mut expect = |holds: bool, text: String| missed.extend((!holds).then_some(text));
+    let fault = if scenario.sick.is_one() { scenario.fault } else { Fault::None };
+    if fault == Fault::DiskStalls(4) || fault == SLUGGISH {
+        expect(one.failed_calls == 0, format!("{} calls failed, the goal is 0", one.failed_calls));
+    }
+    if fault == SLUGGISH {
+        let median = one.median_s;
         expect(
-            figures.diagnosis.named.is_some(),
-            format!(
-                "explain did not name {}; it reported {others:?}",
-                scenario.causes.join(" or ")
-            ),
+            median < MEDIAN_S_MAX,
+            format!("the median is {median:.3} s, the goal is below {MEDIAN_S_MAX} s"),
         );
     }
+    if fault == Fault::DiskHangs {
+        let failed = one.failed_calls_after_grace;
+        expect(
+            failed == 0,
+            format!("{failed} calls failed from second {GRACE_S} on, the goal is 0"),
+        );
+        let delay = one.watch_delay_s;
+        expect(
+            delay <= WATCH_DELAY_S_MAX,
+            format!("an event was {delay:.1} s late, the goal is at most {WATCH_DELAY_S_MAX} s"),
+        );
+    }
+    missed
+}
 
+/// The results that are wrong whatever the other members are.
+pub(crate) fn wrong_results(scenario: &Scenario, figures: &Figures) -> Vec<Miss> {
+    let mut results = Vec::new();
+    let mut expect =
+        |holds: bool, result: String| results.extend((!holds).then_some(Miss::failure(result)));
+    let wrong = &figures.wrong;
+    expect(*wrong == Wrong::default(), format!("guarantees were violated: {wrong:?}"));
+    expect(figures.calls > 0, "the client made no call".to_owned());
+    // Otherwise the watches would pass without their test.
+    let can_compact = scenario.goal == Goal::Unnoticed;
+    expect(
+        figures.has_compacted || !can_compact,
+        "no compaction succeeded during the fault".to_owned(),
+    );
     expect(!figures.has_removed_member, "the removal of a healthy voter was accepted".to_owned());
     expect(figures.return_s.is_some(), "a member did not return after the fault".to_owned());
     // A member must stop after a failed sync.
     let restarts_max = usize::from(scenario.fault == Fault::DiskFails);
     expect(figures.restarts <= restarts_max, "a member exited".to_owned());
     results
+}
+
+fn wrong_diagnosis(scenario: &Scenario, figures: &Figures) -> Option<String> {
+    let others = &figures.diagnosis.others;
+    if scenario.causes.is_empty() {
+        return (!others.is_empty())
+            .then(|| format!("explain reported {others:?} without a fault"));
+    }
+    // A fault that comes and goes may be away whenever `explain` runs.
+    let is_missing = figures.diagnosis.named.is_none() && scenario.fault.is_steady();
+    let causes = scenario.causes.join(" or ");
+    is_missing.then(|| format!("explain did not name {causes}; it reported {others:?}"))
+}
+
+fn late_expiry(figures: &Figures, etcd: Option<&Figures>) -> Option<String> {
+    let Some(lasted) = figures.abandoned_lease_s else {
+        return Some("the unrenewed lease did not expire".to_owned());
+    };
+    let of_etcd = etcd?.abandoned_lease_s?;
+    (lasted > of_etcd + LEASE_EXTENSION_S_MAX)
+        .then(|| format!("the unrenewed lease lasted {lasted:.1} s, and with etcd {of_etcd:.1} s"))
 }
 
 /// The scenario alone decides which measures there are, so those of two programs can be compared.
@@ -132,15 +195,20 @@ fn measures(scenario: &Scenario, figures: &Figures) -> Vec<Measure> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
+    use crate::losses::Losses;
     use crate::record::Session;
     use crate::scenarios::select;
+    use crate::ways::Way;
 
     /// A run that meets all goals, except for `change`.
-    fn run(name: &str, change: fn(&mut Figures)) -> (&'static Scenario, Figures) {
+    pub(crate) fn run(name: &str, change: fn(&mut Figures)) -> (&'static Scenario, Figures) {
         let scenario = select(&[name.to_owned()]).unwrap()[0];
         let mut figures = Figures {
+            losses: Way::ALL.map(|way| (way, Losses::default())).into(),
+            has_compacted: true,
+            abandoned_lease_s: Some(20.0),
             calls: 400,
             sessions: (0..3).map(|member| Session { member, ..Session::default() }).collect(),
             stream_ends: vec![0; 3],
@@ -190,7 +258,9 @@ mod tests {
     #[test]
     fn each_goal_can_be_missed() {
         assert_eq!(count("mtu-leader", |_| {}), 0);
-        let changes: [fn(&mut Figures); 11] = [
+        let changes: [fn(&mut Figures); 13] = [
+            |figures| figures.wrong.shared_locks = 1,
+            |figures| figures.has_compacted = false,
             |figures| figures.wrong.lost = 1,
             |figures| figures.calls = 0,
             |figures| figures.errors = [("timeout".to_owned(), 1)].into(),
@@ -208,6 +278,33 @@ mod tests {
         }
         assert_eq!(count("none", |figures| figures.diagnosis.others = vec!["DiskSlow".into()]), 1);
         assert_eq!(count("pause-all", |figures| figures.sessions[0].is_revoked = true), 1);
+    }
+
+    #[test]
+    fn each_goal_of_the_client_with_one_endpoint_can_be_missed() {
+        let missed = |change: fn(&mut Figures)| {
+            let names =
+                ["stall-4-leader", "disk-sluggish-follower", "disk-hang-leader", "disk-hang-all"];
+            names.map(|name| {
+                let (scenario, figures) = run(name, change);
+                of_one_endpoint(scenario, &figures).len()
+            })
+        };
+        assert_eq!(missed(|_| {}), [0, 0, 0, 0]);
+        assert_eq!(missed(|figures| figures.one_endpoint.failed_calls = 1), [1, 1, 0, 0]);
+        assert_eq!(missed(|figures| figures.one_endpoint.median_s = 0.05), [0, 1, 0, 0]);
+        assert_eq!(
+            missed(|figures| figures.one_endpoint.failed_calls_after_grace = 1),
+            [0, 0, 1, 0]
+        );
+        assert_eq!(missed(|figures| figures.one_endpoint.watch_delay_s = 5.1), [0, 0, 1, 0]);
+    }
+
+    #[test]
+    fn an_unrenewed_lease_expires_about_when_it_does_with_etcd() {
+        assert_eq!(count("disk-moves", |figures| figures.abandoned_lease_s = Some(25.0)), 0);
+        assert_eq!(count("disk-moves", |figures| figures.abandoned_lease_s = Some(25.1)), 1);
+        assert_eq!(count("disk-moves", |figures| figures.abandoned_lease_s = None), 1);
     }
 
     #[test]

@@ -1,11 +1,12 @@
-//! `make bench-faults`: what etcd's Go client notices of a sick member, with Quorate and with etcd.
+//! `make bench-faults`: what each kind of client notices of a sick member, with Quorate and with etcd.
 //!
 //! ```text
-//!   main ── for each scenario and program, several at once ──▶ figures ──▶ goals, table
+//!   main ── for each scenario and program, several at once ──▶ figures, losses ──▶ verdict ──▶ table
 //!    └── run: a process in namespaces of its own
 //!         ├── site ───────── three members, each with a network namespace and a file system
 //!         ├── fault ──────── begins and ends the fault
-//!         ├── application ── the Go client, tests/tools/go-clients/faultload ──▶ record
+//!         ├── application ── the gRPC clients, tests/tools/go-clients/faultload ──▶ record
+//!         ├── patroni ────── two clients of the JSON gateway
 //!         └── diagnosis ──── `quorate explain`
 //! ```
 //!
@@ -22,13 +23,19 @@ mod disk;
 mod fault;
 mod figures;
 mod goals;
+mod losses;
 mod network;
+mod patroni;
 mod record;
+mod rule;
 mod run;
 mod scenarios;
 mod site;
+mod syncs;
 mod system;
 mod table;
+mod verdict;
+mod ways;
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -36,31 +43,34 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
 
 use crate::scenarios::{Program, Scenario};
-use crate::table::Row;
+use crate::verdict::Run;
 
-/// Runs faults on three members of Quorate and of etcd, and prints what etcd's Go client notices.
+/// Between the starts of the first runs. A start needs the most CPU, and would disturb the others.
+const STAGGER: Duration = Duration::from_secs(5);
+
+/// Runs faults on three members of Quorate and of etcd, and prints what each kind of client loses.
 ///
-/// Fails for a wrong result, or if Quorate misses a goal and is worse than etcd. Needs root.
-/// tests/faults/README.md describes the table.
+/// Fails for a wrong result, or if a client fares worse with Quorate than with etcd. Needs root.
+/// tests/faults/README.md describes the tables.
 #[derive(Debug, Parser)]
 #[command(name = "bench-faults")]
 struct Flags {
     /// The beginnings of the names of scenarios [default: all]
     scenarios: Vec<String>,
     /// The programs of the members, separated by commas
-    #[arg(long, value_delimiter = ',', default_value = "quorate,etcd")]
+    #[arg(long, value_delimiter = ',', default_value = "quorate,etcd,one-etcd,two-etcd")]
     programs: Vec<Program>,
     /// How many runs share the machine
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..))]
     at_once: u8,
     /// The duration of each fault
-    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(15..=300))]
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(15..=600))]
     seconds: u16,
     /// The directory for the logs and the record of each run
     #[arg(long, value_name = "DIR", default_value = "target/bench-faults")]
@@ -98,7 +108,7 @@ fn execute(flags: &Flags) -> Result<()> {
     }
     if flags.list && !flags.check {
         for scenario in chosen {
-            println!("{:22}{}", scenario.name, scenario.description);
+            println!("{:24}{}", scenario.name, scenario.description);
         }
         return Ok(());
     }
@@ -108,12 +118,18 @@ fn execute(flags: &Flags) -> Result<()> {
     }
     // Read once: after a build has replaced the file, the kernel returns a path that does not exist.
     let own_path = std::env::current_exe()?;
-    let rows = run_all(flags, &chosen, &own_path);
-    print!("{}", table::render(&rows));
+    let runs = run_all(flags, &chosen, &own_path);
+    println!("{}", table::details(&runs));
+    let cells = table::cells(&runs);
+    fs::write(flags.logs.join("cells.md"), &cells)?;
+    println!("{cells}");
     let mut failures = Vec::new();
-    for miss in rows.iter().flat_map(|row| row.misses(&rows)) {
-        println!("{}", miss.text);
-        failures.extend(miss.is_failure.then_some(miss.text));
+    for miss in runs.iter().flat_map(|run| run.misses(&runs)) {
+        if miss.is_failure {
+            failures.push(miss.text);
+        } else {
+            println!("{}", miss.text);
+        }
     }
     ensure!(
         failures.is_empty(),
@@ -124,33 +140,41 @@ fn execute(flags: &Flags) -> Result<()> {
     Ok(())
 }
 
-fn run_all(flags: &Flags, chosen: &[&'static Scenario], own_path: &Path) -> Vec<Row> {
+fn run_all(flags: &Flags, chosen: &[&'static Scenario], own_path: &Path) -> Vec<Run> {
     let programs = Program::ALL.into_iter().filter(|program| flags.programs.contains(program));
-    let runs: Vec<(&Scenario, Program)> = chosen
+    let pending: Vec<(&Scenario, Program)> = chosen
         .iter()
         .flat_map(|&scenario| programs.clone().map(move |program| (scenario, program)))
-        .filter(|(scenario, program)| scenario.fault.applies_to(*program))
+        .filter(|(scenario, program)| scenario.runs_with(*program))
         .collect();
-    eprintln!("{} runs, {} at once, of {} s and more", runs.len(), flags.at_once, flags.seconds);
+    eprintln!("{} runs, {} at once, of {} s and more", pending.len(), flags.at_once, flags.seconds);
     let next = AtomicUsize::new(0);
-    let work = || {
-        let mut rows = Vec::new();
+    let work = |worker: u8| {
+        std::thread::sleep(STAGGER * worker.into());
+        let mut runs = Vec::new();
         loop {
             let index = next.fetch_add(1, Ordering::Relaxed);
-            let Some(&(scenario, program)) = runs.get(index) else { return rows };
+            let Some(&(scenario, program)) = pending.get(index) else { return runs };
+            let began = Instant::now();
             let figures = run_inside(flags, scenario, program, own_path);
-            let row = Row { scenario, program, figures };
-            let result = if row.figures.is_ok() { "done" } else { "FAILED" };
-            eprintln!("{} with {}: {result}", scenario.name, program.name());
-            rows.push((index, row));
+            let run = Run { scenario, program, figures };
+            let result = if run.figures.is_ok() { "done" } else { "FAILED" };
+            eprintln!(
+                "{} with {}: {result} after {} s",
+                scenario.name,
+                program.name(),
+                began.elapsed().as_secs()
+            );
+            runs.push((index, run));
         }
     };
-    let mut rows: Vec<(usize, Row)> = std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..flags.at_once).map(|_| scope.spawn(work)).collect();
+    let mut runs: Vec<(usize, Run)> = std::thread::scope(|scope| {
+        let workers: Vec<_> =
+            (0..flags.at_once).map(|worker| scope.spawn(move || work(worker))).collect();
         workers.into_iter().flat_map(|worker| worker.join().expect("no worker panics")).collect()
     });
-    rows.sort_by_key(|(index, _)| *index);
-    rows.into_iter().map(|(_, row)| row).collect()
+    runs.sort_by_key(|(index, _)| *index);
+    runs.into_iter().map(|(_, run)| run).collect()
 }
 
 /// Starts one run in new namespaces, and returns its figures.

@@ -4,24 +4,25 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
-use local::slow_sync;
-use testkit::Member;
+use anyhow::Result;
 
 use crate::application::Application;
-use crate::diagnosis::Reports;
-use crate::fault::{Injector, SyncDelay};
+use crate::diagnosis::{Diagnosis, Reports};
+use crate::fault::Injector;
 use crate::figures::Figures;
 use crate::goals::EXPLAIN_S_MAX;
-use crate::scenarios::{Fault, Program, Scenario};
+use crate::losses;
+use crate::patroni::{self, Primary};
+use crate::scenarios::{Program, Scenario};
 use crate::site::Site;
 
 /// The load before the fault. With the start of the sessions, it exceeds the five seconds after which
 /// etcd takes a peer as active, and allows a removal.
 const WARM_UP: Duration = Duration::from_secs(3);
 
-/// The second of the fault in which its second step happens.
-const SECOND_STEP_S: u64 = 10;
+/// The second of the fault in which a client compacts to the current revision. A fault that comes and
+/// goes has then been back for two seconds.
+const COMPACTION_S: u64 = 12;
 
 /// The seconds between two calls of `explain` when it is too late for the goal.
 const LATE_EXPLAIN_INTERVAL_S: u64 = 5;
@@ -33,75 +34,66 @@ pub(crate) fn run(
     duration: Duration,
     dir: &Path,
 ) -> Result<Figures> {
-    let mut site = Site::create(program.kind(), dir)?;
-    let sync_delay = SyncDelay::default();
-    let injector = Injector::new(scenario, &sync_delay, &mut site)?;
-    let sick = scenario.sick.members();
-    for (index, member) in site.members.iter_mut().enumerate() {
-        if !sick.contains(&index) {
-            member.spawn();
-        }
-    }
-    let rest = move || {
-        site.members[sick].iter_mut().for_each(Member::spawn);
-        measure(scenario, site, injector, duration, dir)
-    };
-    if let Fault::SyncsTake(_) = scenario.fault {
-        // The delay applies to the processes that `rest` starts.
-        return slow_sync::run_varying(&|| sync_delay.get(), rest).context("cannot delay syncs")?;
-    }
-    rest()
-}
+    let mut site = Site::create(program.kinds(), dir)?;
+    let mut injector = Injector::new(scenario, &mut site)?;
+    site.spawn(if scenario.fault.delays_syncs() { scenario.sick.members() } else { 0..0 })?;
 
-fn measure(
-    scenario: &Scenario,
-    mut site: Site,
-    mut injector: Injector,
-    duration: Duration,
-    dir: &Path,
-) -> Result<Figures> {
-    let endpoints = site.endpoints();
+    let mut endpoints = site.endpoints();
     let mut application = Application::start(&endpoints, dir)?;
     let leader = scenario.sick.leader();
     let ids: Vec<String> = application.ask(&format!("lead {leader}"))?;
     injector.fill(&mut application)?;
-    application.execute("start")?;
-    application.run_until(Instant::now() + WARM_UP)?;
+    let first_sick = scenario.sick.members().start;
+    endpoints.rotate_left(first_sick);
+    let mut primaries = patroni::start(&endpoints, dir)?;
+    application.execute(&format!("start {first_sick}"))?;
+    let started = Instant::now();
+    primaries.iter_mut().try_for_each(Primary::await_leader_key)?;
+    application.run_until(started + WARM_UP)?;
     // A busy machine may have caused an election.
     application.execute(&format!("move {leader}"))?;
 
     injector.begin(&site, &mut application)?;
     application.execute("begin")?;
+    primaries.iter_mut().try_for_each(Primary::advance)?;
+    let diagnosis =
+        endure(scenario, &mut site, &mut injector, &mut application, &ids, duration, dir)?;
+    application.execute("end")?;
+    primaries.iter_mut().try_for_each(Primary::advance)?;
+    injector.end(&mut site)?;
+
+    let restarts = site.restart_exited();
+    let record: serde_json::Value = application.ask("report")?;
+    fs::write(dir.join("record.json"), record.to_string())?;
+    let outcomes = primaries.into_iter().map(|primary| Ok((primary.way, primary.finish()?)));
+    let outcomes = outcomes.collect::<Result<Vec<_>>>()?;
+    let record = serde_json::from_value(record)?;
+    let losses = losses::count(&record, &outcomes, scenario.fault.is_steady());
+    Ok(Figures { losses, ..Figures::new(&record, diagnosis, restarts) })
+}
+
+/// Takes the steps of each second of the fault.
+fn endure(
+    scenario: &Scenario,
+    site: &mut Site,
+    injector: &mut Injector,
+    application: &mut Application,
+    ids: &[String],
+    duration: Duration,
+    dir: &Path,
+) -> Result<Diagnosis> {
     let began = Instant::now();
     let mut reports = Reports::new(scenario.causes, &ids[scenario.sick.members()], began);
     for second in 1..duration.as_secs() {
         application.run_until(began + Duration::from_secs(second))?;
         if second < EXPLAIN_S_MAX || second % LATE_EXPLAIN_INTERVAL_S == 0 {
-            reports.request(&endpoints, dir.join(format!("explain-{second:02}.json")))?;
+            reports.request(&site.endpoints(), dir.join(format!("explain-{second:02}.json")))?;
         }
-        if second == SECOND_STEP_S {
-            injector.proceed(&site, &mut application)?;
+        injector.proceed(second, site, application)?;
+        if second == COMPACTION_S {
+            application.execute("compact")?;
         }
     }
     application.run_until(began + duration)?;
-    let diagnosis = reports.finish()?;
-    application.execute("end")?;
-    injector.end(&mut site)?;
-
-    let restarts = restart_exited(&mut site);
-    let record: serde_json::Value = application.ask("report")?;
-    fs::write(dir.join("record.json"), record.to_string())?;
-    Ok(Figures::new(&serde_json::from_value(record)?, diagnosis, restarts))
-}
-
-/// Does what systemd or a kubelet would do. Returns the number of members that it has started.
-fn restart_exited(site: &mut Site) -> usize {
-    let mut restarts = 0;
-    for member in &mut site.members {
-        if member.exited().is_some() || !member.is_running() {
-            member.spawn();
-            restarts += 1;
-        }
-    }
-    restarts
+    reports.finish()
 }

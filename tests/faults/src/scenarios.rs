@@ -8,10 +8,15 @@ use testkit::Kind;
 
 pub(crate) const MEMBERS: usize = 3;
 
+/// The programs of the three members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Program {
     Quorate,
     Etcd,
+    /// The sick member and one other are Quorate. The member of etcd leads if the sick one does not.
+    OneEtcd,
+    /// Only the sick member is Quorate.
+    TwoEtcd,
 }
 
 #[derive(Debug)]
@@ -32,7 +37,11 @@ pub(crate) enum Fault {
     DiskHangs,
     /// The same, and an administrator tries to remove the healthy follower.
     DiskHangsAndRemoval,
+    /// The file system is frozen for this many of every ten seconds.
+    DiskStalls(u64),
     SyncsTake(Duration),
+    /// One member after the other has slow syncs, while nobody renews a lease.
+    SlowDiskMoves,
     /// The file system aborts, and fails all writes and syncs.
     DiskFails,
     DiskFull,
@@ -40,6 +49,8 @@ pub(crate) enum Fault {
     CutFromLeader,
     /// No packet passes between the member and its peers.
     Isolated,
+    /// The same for this many of every ten seconds.
+    LinksStall(u64),
     /// The member receives no packet of a peer.
     Deaf,
     /// The member receives no packet at its peer port.
@@ -84,6 +95,7 @@ pub(crate) enum Goal {
 }
 
 const SLOW: Fault = Fault::SyncsTake(Duration::from_millis(700));
+pub(crate) const SLUGGISH: Fault = Fault::SyncsTake(Duration::from_millis(1500));
 const SLOWER: Fault = Fault::SyncsTake(Duration::from_secs(3));
 const LARGE_LOST: Fault = Fault::Loses("meta length > 1000");
 const SOME_LOST: Fault = Fault::Loses("numgen random mod 100 < 20");
@@ -117,14 +129,24 @@ scenarios! {
     "disk-hang-all", Fault::DiskHangs, All, NoWorse, HANGS, "all file systems are frozen";
     "disk-slow-leader", SLOW, Leader, Unnoticed, &["DiskSlow"], "the leader's syncs take 0.7 s";
     "disk-slow-all", SLOW, All, NoWorse, &[], "the syncs of all members take 0.7 s";
+    "disk-sluggish-leader", SLUGGISH, Leader, Unnoticed, SLOW_OR_HANGS, "the leader's syncs take 1.5 s";
+    "disk-sluggish-follower", SLUGGISH, Follower, Unnoticed, SLOW_OR_HANGS, "a follower's syncs take 1.5 s";
     "disk-slower-leader", SLOWER, Leader, Unnoticed, SLOW_OR_HANGS, "the leader's syncs take 3 s";
     "disk-slower-follower", SLOWER, Follower, Unnoticed, SLOW_OR_HANGS, "a follower's syncs take 3 s";
     "disk-slower-all", SLOWER, All, NoWorse, SLOW_OR_HANGS, "the syncs of all members take 3 s";
+    "disk-moves", Fault::SlowDiskMoves, All, Common, SLOW_OR_HANGS, "the syncs of one member after the other take 0.8 s, for 8 s each";
+    "stall-3-leader", Fault::DiskStalls(3), Leader, Unnoticed, SLOW_OR_HANGS, "the leader's file system is frozen for 3 of every 10 s";
+    "stall-3-follower", Fault::DiskStalls(3), Follower, Unnoticed, SLOW_OR_HANGS, "a follower's file system is frozen for 3 of every 10 s";
+    "stall-4-leader", Fault::DiskStalls(4), Leader, Unnoticed, SLOW_OR_HANGS, "the leader's file system is frozen for 4 of every 10 s";
+    "stall-4-follower", Fault::DiskStalls(4), Follower, Unnoticed, SLOW_OR_HANGS, "a follower's file system is frozen for 4 of every 10 s";
+    "stall-6-leader", Fault::DiskStalls(6), Leader, Unnoticed, SLOW_OR_HANGS, "the leader's file system is frozen for 6 of every 10 s";
+    "stall-6-follower", Fault::DiskStalls(6), Follower, Unnoticed, SLOW_OR_HANGS, "a follower's file system is frozen for 6 of every 10 s";
     "disk-eio", Fault::DiskFails, Leader, Unnoticed, &["DiskFails", "Down"], "the leader's writes and syncs fail";
     "disk-full", Fault::DiskFull, Leader, Unnoticed, &["DiskFails"], "the leader's file system is full";
     "partial", Fault::CutFromLeader, Follower, Unnoticed, CUT, "a follower reaches the other follower, but not the leader";
     "isolated-leader", Fault::Isolated, Leader, Unnoticed, CUT, "the leader reaches only clients";
     "isolated-follower", Fault::Isolated, Follower, Unnoticed, CUT, "a follower reaches only clients";
+    "cut", Fault::LinksStall(3), Follower, Unnoticed, LOSS, "a follower reaches only clients for 3 of every 10 s";
     "deaf-leader", Fault::Deaf, Leader, Unnoticed, CUT, "the leader sends to its peers, but receives nothing";
     "deaf-follower", Fault::Deaf, Follower, Unnoticed, CUT, "a follower sends to its peers, but receives nothing";
     "closed-port", Fault::ClosedPort, Leader, Unnoticed, LOSS, "a firewall closes the leader's peer port";
@@ -160,27 +182,61 @@ pub(crate) fn select(beginnings: &[String]) -> Result<Vec<&'static Scenario>> {
 }
 
 impl Program {
-    pub(crate) const ALL: [Program; 2] = [Program::Quorate, Program::Etcd];
+    pub(crate) const ALL: [Program; 4] =
+        [Program::Quorate, Program::Etcd, Program::OneEtcd, Program::TwoEtcd];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Program::Quorate => "quorate",
             Program::Etcd => "etcd",
+            Program::OneEtcd => "one-etcd",
+            Program::TwoEtcd => "two-etcd",
         }
     }
 
-    pub(crate) fn kind(self) -> Kind {
+    pub(crate) fn kinds(self) -> [Kind; MEMBERS] {
         match self {
-            Program::Quorate => Kind::Quorate,
-            Program::Etcd => Kind::Etcd,
+            Program::Quorate => [Kind::Quorate; MEMBERS],
+            Program::Etcd => [Kind::Etcd; MEMBERS],
+            Program::OneEtcd => [Kind::Quorate, Kind::Etcd, Kind::Quorate],
+            Program::TwoEtcd => [Kind::Quorate, Kind::Etcd, Kind::Etcd],
+        }
+    }
+
+    pub(crate) fn is_mixed(self) -> bool {
+        matches!(self, Program::OneEtcd | Program::TwoEtcd)
+    }
+}
+
+impl Scenario {
+    pub(crate) fn runs_with(&self, program: Program) -> bool {
+        match program {
+            Program::Quorate => true,
+            // A Go program reads the clock without the C library, in which the fault moves it.
+            Program::Etcd => self.fault != Fault::Clock,
+            // One fault of each kind, to limit the time of all runs.
+            Program::OneEtcd | Program::TwoEtcd => {
+                let faults = [
+                    Fault::DiskHangs,
+                    Fault::DiskStalls(4),
+                    SLUGGISH,
+                    Fault::Isolated,
+                    Fault::LinksStall(3),
+                ];
+                self.sick.is_one() && faults.contains(&self.fault)
+            }
         }
     }
 }
 
 impl Fault {
-    /// A Go program reads the clock without the C library, in which the fault moves it.
-    pub(crate) fn applies_to(self, program: Program) -> bool {
-        self != Fault::Clock || program == Program::Quorate
+    /// Whether it stays with its members without a pause.
+    pub(crate) fn is_steady(self) -> bool {
+        !matches!(self, Fault::DiskStalls(_) | Fault::LinksStall(_) | Fault::SlowDiskMoves)
+    }
+
+    pub(crate) fn delays_syncs(self) -> bool {
+        matches!(self, Fault::SyncsTake(_) | Fault::SlowDiskMoves)
     }
 }
 
@@ -192,6 +248,10 @@ impl Sick {
             Sick::Followers => 1..MEMBERS,
             Sick::All => 0..MEMBERS,
         }
+    }
+
+    pub(crate) fn is_one(self) -> bool {
+        self.members().len() == 1
     }
 
     /// The leader when the fault begins.

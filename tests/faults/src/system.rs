@@ -6,6 +6,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::patroni;
+
 /// The arguments of `unshare` for a run.
 pub(crate) const NAMESPACES: [&str; 5] = ["--mount", "--net", "--pid", "--fork", "--mount-proc"];
 
@@ -40,7 +42,8 @@ pub(crate) fn check_machine() -> Result<()> {
             missing.push(format!("{program} on PATH: apt-get install {package}"));
         }
     }
-    for tool in ["etcd", "faultload"].into_iter().filter(|tool| testkit::tool(tool).is_none()) {
+    let tools = ["etcd", "faultload"].into_iter().chain(patroni::VERSIONS.map(|(_, tool)| tool));
+    for tool in tools.filter(|tool| testkit::tool(tool).is_none()) {
         missing.push(format!("{tool}: cargo xtask tools {tool}"));
     }
     ensure!(missing.is_empty(), "the scenarios need\n  {}", missing.join("\n  "));

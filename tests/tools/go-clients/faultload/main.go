@@ -1,5 +1,5 @@
-// Command faultload is the application of `make bench-faults`: etcd's Go client with its default settings and all
-// endpoints. It records what happens to its calls, watches and sessions; tests/faults judges the record.
+// Command faultload is the application of `make bench-faults`: one gRPC client for each way to connect to a cluster.
+// It records what happens to their calls, watches, sessions and locks; tests/faults judges the record.
 //
 // Usage: faultload ENDPOINT...
 //
@@ -8,13 +8,15 @@
 //	lead N        waits for the cluster, and makes member N the leader; answers with the IDs of the members
 //	move N        makes member N the leader
 //	fill BYTES    writes keys with values of this size, for flood and scan
-//	start         starts the calls, the watches and the sessions
+//	start N       starts the clients; those with one connection use member N
 //	begin         the fault begins
 //	flood N       lists the keys of fill at member N, until end
 //	scan N        reads random keys of fill at member N, until end
 //	leak N        opens connections with a watch at member N, until end
 //	grow          writes more than a database has allocated in advance
-//	compact       compacts the history before start
+//	compact-old   compacts one more revision of the time before the first call
+//	compact       compacts to the current revision
+//	abandon TTL   grants a lease that nobody renews, and observes when it expires
 //	remove N      asks member 1 to remove member N; answers with the error, or null
 //	end           the fault ends
 //	report        waits until each member serves again, and answers with the record
@@ -33,6 +35,7 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 )
 
 const (
@@ -45,6 +48,7 @@ const (
 
 // member is reached without the application's client, to prepare and to observe.
 type member struct {
+	index     int
 	endpoint  string
 	client    *clientv3.Client
 	id        uint64
@@ -52,10 +56,19 @@ type member struct {
 }
 
 type application struct {
-	client  *clientv3.Client
-	members []*member
-	// The revision before the first write.
-	startRevision int64
+	// etcd's Go client with all endpoints.
+	client    *clientv3.Client
+	endpoints []string
+	members   []*member
+	// The member of the clients that have one connection, and another one.
+	sick, other *member
+	// The connections of the clients under test.
+	connections []*grpc.ClientConn
+	ways        []*way
+	// The steps that end the wait of the quiet watches and of the locks.
+	wakers []func()
+	// The revision before the first call, and that of the compaction before it.
+	startRevision, compactedRevision int64
 
 	// Ends with the fault.
 	fault    context.Context
@@ -64,6 +77,8 @@ type application struct {
 	load     context.Context
 	endLoad  context.CancelFunc
 	underWay sync.WaitGroup
+	// The observer of the abandoned lease.
+	expiry sync.WaitGroup
 
 	// Guards the fields below, and all that they point to.
 	mutex        sync.Mutex
@@ -72,11 +87,11 @@ type application struct {
 }
 
 func main() {
-	app := &application{client: connect(os.Args[1:]...)}
+	app := &application{client: connect(os.Args[1:]...), endpoints: os.Args[1:]}
 	app.fault, app.endFault = context.WithCancel(context.Background())
 	app.load, app.endLoad = context.WithCancel(context.Background())
-	for _, endpoint := range os.Args[1:] {
-		app.members = append(app.members, &member{endpoint: endpoint, client: connect(endpoint)})
+	for index, endpoint := range app.endpoints {
+		app.members = append(app.members, &member{index: index, endpoint: endpoint, client: connect(endpoint)})
 	}
 	output := json.NewEncoder(os.Stdout)
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
@@ -96,7 +111,7 @@ func (app *application) execute(command string, number int) any {
 	case "fill":
 		app.fill(number)
 	case "start":
-		app.start()
+		app.start(number)
 	case "begin":
 		app.locked(func() { app.record.Began = now() })
 		log.Print("the fault begins")
@@ -108,8 +123,12 @@ func (app *application) execute(command string, number int) any {
 		go app.leak(app.members[number])
 	case "grow":
 		go app.grow()
+	case "compact-old":
+		go app.compactOld()
 	case "compact":
-		go app.compact()
+		go app.compactDuringFault()
+	case "abandon":
+		app.abandon(int64(number))
 	case "remove":
 		return app.remove(app.members[number])
 	case "end":
@@ -128,13 +147,13 @@ func (app *application) execute(command string, number int) any {
 func (app *application) lead(next *member) []string {
 	var ids []string
 	for _, member := range app.members {
-		must("the start of "+member.endpoint, retry(setupTimeout, callTimeout, func(ctx context.Context) error {
+		insist("the start of "+member.endpoint, func(ctx context.Context) error {
 			response, err := member.client.Get(ctx, "probe")
 			if err == nil {
 				member.id = response.Header.MemberId
 			}
 			return err
-		}))
+		})
 		ids = append(ids, fmt.Sprintf("%x", member.id))
 	}
 	app.move(next)
@@ -142,7 +161,7 @@ func (app *application) lead(next *member) []string {
 }
 
 func (app *application) move(next *member) {
-	must("the move of the leader", retry(setupTimeout, callTimeout, func(ctx context.Context) error {
+	insist("the move of the leader", func(ctx context.Context) error {
 		status, err := next.client.Status(ctx, next.endpoint)
 		if err != nil || status.Leader == next.id {
 			return err
@@ -154,7 +173,7 @@ func (app *application) move(next *member) {
 			}
 		}
 		return fmt.Errorf("the leader is %x", status.Leader)
-	}))
+	})
 }
 
 func (app *application) locked(change func()) {
@@ -167,6 +186,11 @@ func connect(endpoints ...string) *clientv3.Client {
 	client, err := clientv3.New(clientv3.Config{Endpoints: endpoints})
 	must("the creation of a client", err)
 	return client
+}
+
+// insist repeats a step that no fault hinders, and exits if it does not succeed.
+func insist(step string, attempt func(context.Context) error) {
+	must(step, retry(setupTimeout, callTimeout, attempt))
 }
 
 // retry repeats an attempt with a timeout until it succeeds, or returns its last error after limit.

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"log"
+	"slices"
 	"sync"
 	"time"
 
@@ -19,7 +20,7 @@ const (
 	promptTime = time.Second
 	// The load goes on for this time after the return, in which a leader would revoke expired leases.
 	afterReturn = 2 * time.Second
-	// The limit for the watches to receive the last write.
+	// The limit for the watches to receive the last write, and for the grant of a lock.
 	catchUpTimeout = 30 * time.Second
 )
 
@@ -68,12 +69,22 @@ func (app *application) observeStreams(index int) {
 // finish completes the record after the fault.
 func (app *application) finish() {
 	app.atEachMember(awaitReturn)
+	// A client whose only member was down would wait for many seconds before it connects again.
+	for _, connection := range app.connections {
+		connection.ResetConnectBackoff()
+	}
 	time.Sleep(afterReturn)
 	app.checkLeases()
+	var wakers sync.WaitGroup
+	for _, wake := range app.wakers {
+		wakers.Go(wake)
+	}
+	wakers.Wait()
+	app.expiry.Wait()
 	app.endLoad()
 	app.underWay.Wait()
 	// The last event for the watches. The record shows it if this write fails.
-	app.call(prefix + "last")
+	app.call(app.ways[0], prefix+"last")
 	app.atEachMember(readKeys)
 	for began := time.Now(); !app.haveWatchesCaughtUp() && time.Since(began) < catchUpTimeout; {
 		time.Sleep(retryPause)
@@ -164,4 +175,36 @@ func (app *application) haveWatchesCaughtUp() bool {
 		}
 	}
 	return true
+}
+
+// abandon grants a lease with a key, and records when the first member deletes that key.
+func (app *application) abandon(ttl int64) {
+	const key = "abandoned"
+	lease := grant(app.other, ttl)
+	granted := now()
+	var written int64
+	insist("the write of a leased key", func(ctx context.Context) error {
+		response, err := app.other.client.Put(ctx, key, "", clientv3.WithLease(clientv3.LeaseID(lease)))
+		if err == nil {
+			written = response.Header.Revision
+		}
+		return err
+	})
+	isDeletedAt := func(member *member) bool {
+		ctx, cancel := context.WithTimeout(context.Background(), statusInterval)
+		defer cancel()
+		response, err := member.client.Get(ctx, key, clientv3.WithSerializable())
+		return err == nil && response.Header.Revision >= written && response.Count == 0
+	}
+	// A lease that the fault has kept alive expires within its TTL afterwards.
+	ctx, cancel := context.WithCancel(context.Background())
+	context.AfterFunc(app.fault, func() { time.AfterFunc(2*time.Duration(ttl)*time.Second, cancel) })
+	app.expiry.Go(func() {
+		every(ctx, otherInterval, func() {
+			if ctx.Err() == nil && slices.ContainsFunc(app.members, isDeletedAt) {
+				app.locked(func() { app.record.AbandonedLease = new(now() - granted) })
+				cancel()
+			}
+		})
+	})
 }

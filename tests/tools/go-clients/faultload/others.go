@@ -31,10 +31,10 @@ func (app *application) fill(bytes int) {
 		for number := first; number < first+fillBatch; number++ {
 			puts = append(puts, clientv3.OpPut(fmt.Sprint(fillPrefix, number), value))
 		}
-		must("a write of keys", retry(setupTimeout, callTimeout, func(ctx context.Context) error {
+		insist("a write of keys", func(ctx context.Context) error {
 			_, err := app.client.Txn(ctx).Then(puts...).Commit()
 			return err
-		}))
+		})
 	}
 }
 
@@ -78,9 +78,36 @@ func (app *application) grow() {
 	}
 }
 
-func (app *application) compact() {
-	_, err := app.client.Compact(app.fault, app.startRevision)
+func (app *application) compactOld() {
+	_, err := app.client.Compact(app.fault, app.compactedRevision+1)
 	log.Printf("the compaction has returned %v", err)
+}
+
+// compactDuringFault tries until the fault ends, because the cluster may have no quorum.
+func (app *application) compactDuringFault() {
+	for ; app.fault.Err() == nil; time.Sleep(retryPause) {
+		ctx, cancel := context.WithTimeout(app.fault, callTimeout)
+		revision, err := app.compact(ctx)
+		cancel()
+		log.Printf("the compaction to revision %d has returned %v", revision, err)
+		if err == nil {
+			app.locked(func() { app.record.HasCompacted = true })
+			return
+		}
+	}
+}
+
+// compact writes first, so that every watch without an event is behind the compacted revision.
+func (app *application) compact(ctx context.Context) (revision int64, err error) {
+	for range 2 {
+		response, err := app.other.client.Put(ctx, "probe", "")
+		if err != nil {
+			return 0, err
+		}
+		revision = response.Header.Revision
+	}
+	_, err = app.other.client.Compact(ctx, revision)
+	return revision, err
 }
 
 func (app *application) remove(member *member) any {

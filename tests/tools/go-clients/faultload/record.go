@@ -4,16 +4,21 @@ import "time"
 
 // record is read by tests/faults/src/record.rs, which describes the fields.
 type record struct {
-	Began    float64            `json:"began"`
-	Ended    float64            `json:"ended"`
-	Calls    []call             `json:"calls"`
-	Watches  []*watch           `json:"watches"`
-	Sessions []*session         `json:"sessions"`
-	Terms    map[uint64]float64 `json:"terms"`
-	Members  []*outcome         `json:"members"`
+	Began          float64            `json:"began"`
+	Ended          float64            `json:"ended"`
+	Calls          []call             `json:"calls"`
+	Watches        []*watch           `json:"watches"`
+	Sessions       []*session         `json:"sessions"`
+	Waits          []*wait            `json:"waits"`
+	Holds          []hold             `json:"holds,omitempty"`
+	HasCompacted   bool               `json:"has_compacted"`
+	AbandonedLease *float64           `json:"abandoned_lease_s"`
+	Terms          map[uint64]float64 `json:"terms"`
+	Members        []*outcome         `json:"members"`
 }
 
 type call struct {
+	Way      string  `json:"way"`
 	Key      string  `json:"key,omitempty"`
 	Start    float64 `json:"start"`
 	End      float64 `json:"end"`
@@ -23,8 +28,11 @@ type call struct {
 }
 
 type watch struct {
-	Member int     `json:"member"`
-	Events []event `json:"events,omitempty"`
+	Way       string     `json:"way"`
+	Error     string     `json:"error,omitempty"`
+	Compacted [][2]int64 `json:"compacted,omitempty"`
+	Member    int        `json:"member"`
+	Events    []event    `json:"events,omitempty"`
 }
 
 type event struct {
@@ -33,10 +41,23 @@ type event struct {
 }
 
 type session struct {
-	Member    int  `json:"member"`
-	HasEnded  bool `json:"has_ended"`
-	IsRevoked bool `json:"is_revoked"`
+	Way       string `json:"way"`
+	Member    int    `json:"member"`
+	HasEnded  bool   `json:"has_ended"`
+	IsRevoked bool   `json:"is_revoked"`
 	lease     int64
+}
+
+type wait struct {
+	Way   string `json:"way"`
+	Name  string `json:"name"`
+	Error string `json:"error,omitempty"`
+}
+
+type hold struct {
+	Lock  string  `json:"lock"`
+	Start float64 `json:"start"`
+	End   float64 `json:"end"`
 }
 
 type outcome struct {
