@@ -1,6 +1,6 @@
 """The calls of a Patroni primary to its store, with Patroni's own client and default times.
 
-Usage: primary.py SCOPE ENDPOINT...
+Usage: primary.py SCOPE URL...
 
 It takes the leader key at the first endpoint, and prints an empty line.
 Then it reads three lines: the fault begins, the fault ends, and the members have returned.
@@ -38,8 +38,10 @@ class Primary:
         self.cycles: list[str | None] = []
 
     def use(self, endpoint: str) -> None:
-        """Patroni picks its member at random."""
+        """Patroni picks its member at random, and ignores a URL that is not in its list."""
         self.dcs._client.set_base_uri(endpoint)
+        if (first := self.dcs._client.machines_cache[0]) != endpoint:
+            sys.exit(f"Patroni uses {first}, expected {endpoint}")
 
     def acquire(self) -> int:
         self.dcs.get_cluster()

@@ -30,14 +30,14 @@ pub(crate) struct Outcome {
     pub(crate) has_lost_key: bool,
 }
 
-/// Starts one primary of each version. They use the first endpoint until it fails.
-pub(crate) fn start(endpoints: &[String], dir: &Path) -> Result<Vec<Primary>> {
+/// Starts one primary of each version. They use the first URL until it fails.
+pub(crate) fn start(urls: &[String], dir: &Path) -> Result<Vec<Primary>> {
     let script = dir.join("primary.py");
     fs::write(&script, include_str!("../primary.py"))?;
     let start = |(way, tool)| {
         let environment = testkit::tool(tool).with_context(|| format!("{tool} is missing"))?;
         let mut command = Command::new(environment.join("bin/python"));
-        command.arg(&script).arg(tool).args(endpoints);
+        command.arg(&script).arg(tool).args(urls);
         let log = File::create(dir.join(format!("{tool}.log")))?;
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log);
         let mut process = Process::spawn(&mut command);

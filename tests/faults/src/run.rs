@@ -38,14 +38,15 @@ pub(crate) fn run(
     let mut injector = Injector::new(scenario, &mut site)?;
     site.spawn(if scenario.fault.delays_syncs() { scenario.sick.members() } else { 0..0 })?;
 
-    let mut endpoints = site.endpoints();
-    let mut application = Application::start(&endpoints, dir)?;
+    let mut application = Application::start(&site.endpoints(), dir)?;
     let leader = scenario.sick.leader();
     let ids: Vec<String> = application.ask(&format!("lead {leader}"))?;
     injector.fill(&mut application)?;
     let first_sick = scenario.sick.members().start;
-    endpoints.rotate_left(first_sick);
-    let mut primaries = patroni::start(&endpoints, dir)?;
+    let mut urls: Vec<String> =
+        site.members.iter().map(|member| member.client_url.clone()).collect();
+    urls.rotate_left(first_sick);
+    let mut primaries = patroni::start(&urls, dir)?;
     application.execute(&format!("start {first_sick}"))?;
     let started = Instant::now();
     primaries.iter_mut().try_for_each(Primary::await_leader_key)?;

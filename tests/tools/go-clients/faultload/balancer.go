@@ -25,7 +25,7 @@ func balance(front net.Conn, endpoints []string, turn int) {
 	defer front.Close()
 	for attempt := range endpoints {
 		endpoint := endpoints[(turn+attempt)%len(endpoints)]
-		back, err := net.DialTimeout("tcp", address(endpoint), promptTime)
+		back, err := net.DialTimeout("tcp", endpoint, promptTime)
 		if err != nil {
 			continue
 		}

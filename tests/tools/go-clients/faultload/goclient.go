@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -51,13 +52,21 @@ func (client goClient) keepWatching(ctx context.Context, at *member, seen *watch
 		return errOtherMember
 	})
 	go func() {
+		// The application has asked for the end of the watch at a member without a leader. Whether it can resume
+		// there before the member applies a compaction is a race, so no error counts until the next event.
+		isLeaderless := false
 		for {
 			for response := range responses {
-				// Other errors lose nothing: the application asks for them by requiring a leader.
+				err := response.Err()
+				isLeaderless = isLeaderless || errors.Is(err, rpctypes.ErrNoLeader)
+				if err != nil && !isLeaderless {
+					seen.broke(err)
+				}
 				if response.CompactRevision != 0 {
 					seen.compacted(response.CompactRevision)
 				}
 				for _, received := range response.Events {
+					isLeaderless = false
 					seen.received(received.Kv.ModRevision)
 				}
 			}

@@ -9,8 +9,6 @@ import (
 	"log"
 	"strings"
 	"time"
-
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
 const (
@@ -198,7 +196,6 @@ func (watch *watchLog) broke(err error) {
 
 // compacted skips the revisions that the member no longer has.
 func (watch *watchLog) compacted(revision int64) {
-	watch.broke(rpctypes.ErrCompacted)
 	watch.app.locked(func() { watch.seen.Compacted = append(watch.seen.Compacted, [2]int64{watch.next, revision}) })
 	watch.next = revision
 }

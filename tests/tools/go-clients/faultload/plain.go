@@ -3,10 +3,10 @@ package main
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -21,7 +21,7 @@ type plainClient struct{ connection *grpc.ClientConn }
 func connectPlain(endpoints []string) plainClient {
 	var state resolver.State
 	for _, endpoint := range endpoints {
-		state.Addresses = append(state.Addresses, resolver.Address{Addr: address(endpoint)})
+		state.Addresses = append(state.Addresses, resolver.Address{Addr: endpoint})
 	}
 	members := manual.NewBuilderWithScheme("members")
 	members.InitialState(state)
@@ -86,6 +86,7 @@ func (client plainClient) watchUntilEnd(seen *watchLog, created chan<- uint64) e
 		}
 		if response.CompactRevision != 0 {
 			seen.compacted(response.CompactRevision)
+			return rpctypes.ErrCompacted
 		}
 		if response.Canceled {
 			return errors.New("canceled: " + response.CancelReason)
@@ -111,9 +112,4 @@ func (client plainClient) renew(_ *member, lease int64, ended func(error)) {
 			}
 		}
 	}()
-}
-
-// address returns the host and the port of an endpoint.
-func address(endpoint string) string {
-	return strings.TrimPrefix(endpoint, "http://")
 }
