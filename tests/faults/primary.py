@@ -2,9 +2,11 @@
 
 Usage: primary.py SCOPE URL...
 
-It takes the leader key at the first endpoint, and prints an empty line.
-Then it reads three lines: the fault begins, the fault ends, and the members have returned.
-After the last one it prints a line of JSON, which src/patroni.rs describes.
+It connects, and prints a line. Then it reads four lines, each the signal for one step:
+1. It takes the leader key at the first URL, and prints a line.
+2. The fault begins, and so do the cycles.
+3. The fault ends.
+4. The members have returned. It prints a line of JSON, which src/patroni.rs describes.
 """
 
 import inspect
@@ -31,7 +33,9 @@ TIMEOUT_S = 60
 class Primary:
     def __init__(self, scope: str, endpoints: list[str]) -> None:
         hosts = [endpoint.removeprefix("http://") for endpoint in endpoints]
-        self.dcs = get_dcs({"scope": scope, "name": "a", "etcd3": {"hosts": hosts}} | TIMES)
+        self.dcs = get_dcs(
+            {"scope": scope, "name": "a", "etcd3": {"hosts": hosts}} | TIMES
+        )
         self.in_cycle = threading.Lock()
         self.is_counting = True
         # For each cycle that began during the fault, its error or None.
@@ -46,7 +50,9 @@ class Primary:
     def acquire(self) -> int:
         self.dcs.get_cluster()
         self.dcs.attempt_to_acquire_leader()
-        return self.leader_key_revision() or sys.exit("Patroni has not taken the leader key")
+        return self.leader_key_revision() or sys.exit(
+            "Patroni has not taken the leader key"
+        )
 
     def leader_key_revision(self) -> int | None:
         """The revision that created the key. Patroni creates it again after it has expired."""
@@ -54,7 +60,11 @@ class Primary:
         while True:
             try:
                 found = self.dcs.retry(self.dcs._client.range, self.dcs.leader_path)
-                return int(found["kvs"][0]["create_revision"]) if found.get("kvs") else None
+                return (
+                    int(found["kvs"][0]["create_revision"])
+                    if found.get("kvs")
+                    else None
+                )
             except Exception:
                 if time.monotonic() > deadline:
                     raise
@@ -68,7 +78,9 @@ class Primary:
             with self.in_cycle:
                 is_counted = self.is_counting
                 error = self.cycle(position)
-                logging.info("cycle at %s: %s", self.dcs._client._base_uri, error or "renewed")
+                logging.info(
+                    "cycle at %s: %s", self.dcs._client._base_uri, error or "renewed"
+                )
                 if is_counted:
                     self.cycles.append(error)
 
@@ -76,7 +88,9 @@ class Primary:
         """Returns the error after which Patroni would demote PostgreSQL."""
         try:
             cluster = self.dcs.get_cluster()
-            takes_cluster = "cluster" in inspect.signature(self.dcs.update_leader).parameters
+            takes_cluster = (
+                "cluster" in inspect.signature(self.dcs.update_leader).parameters
+            )
             arguments = [cluster, position] if takes_cluster else [position]
             if not self.dcs.update_leader(*arguments):
                 return "the update of the leader key failed"
@@ -90,6 +104,8 @@ def main() -> None:
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
     scope, *endpoints = sys.argv[1:]
     primary = Primary(scope, endpoints)
+    print(flush=True)
+    input()
     primary.use(endpoints[0])
     created = primary.acquire()
     print(flush=True)
@@ -105,7 +121,10 @@ def main() -> None:
         if not loop.is_alive():
             sys.exit("the loop has ended with an exception")
         has_lost_key = primary.leader_key_revision() != created
-        print(json.dumps({"cycles": primary.cycles, "has_lost_key": has_lost_key}), flush=True)
+        print(
+            json.dumps({"cycles": primary.cycles, "has_lost_key": has_lost_key}),
+            flush=True,
+        )
         # Patroni's threads have no way to stop.
         os._exit(0)
 

@@ -21,9 +21,6 @@ const LEASE_EXTENSION_S_MAX: f64 = 5.0;
 /// One change takes the leadership from a sick member, and an election may need a second one.
 const LEADER_CHANGES_MAX: usize = 2;
 
-/// The client begins calls every 0.1 s. After a longer pause than this, a miss may be the machine's.
-const CLIENT_PAUSE_S_MAX: f64 = 0.5;
-
 #[derive(Debug)]
 pub(crate) struct Miss {
     pub(crate) text: String,
@@ -78,13 +75,6 @@ pub(crate) fn misses(scenario: &Scenario, figures: &Figures, etcd: Option<&Figur
 
     if scenario.goal == Goal::Unnoticed && !figures.errors.is_empty() {
         let text = format!("the errors of the calls were {:?}", figures.errors);
-        misses.push(Miss { text, is_failure: false });
-    }
-    let pause = figures.client_pause_s;
-    if !misses.is_empty() && pause > CLIENT_PAUSE_S_MAX {
-        let text = format!(
-            "the machine was so busy that the client paused for {pause:.1} s; repeat with --at-once 1"
-        );
         misses.push(Miss { text, is_failure: false });
     }
     misses

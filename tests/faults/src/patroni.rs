@@ -48,7 +48,13 @@ pub(crate) fn start(urls: &[String], dir: &Path) -> Result<Vec<Primary>> {
 }
 
 impl Primary {
-    pub(crate) fn await_leader_key(&mut self) -> Result<()> {
+    pub(crate) fn await_connection(&mut self) -> Result<()> {
+        self.read_line().map(drop)
+    }
+
+    /// Nothing renews the key before the fault begins, so that must follow soon.
+    pub(crate) fn take_leader_key(&mut self) -> Result<()> {
+        self.advance()?;
         self.read_line().map(drop)
     }
 

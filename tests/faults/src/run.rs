@@ -47,10 +47,10 @@ pub(crate) fn run(
         site.members.iter().map(|member| member.client_url.clone()).collect();
     urls.rotate_left(first_sick);
     let mut primaries = patroni::start(&urls, dir)?;
+    primaries.iter_mut().try_for_each(Primary::await_connection)?;
     application.execute(&format!("start {first_sick}"))?;
-    let started = Instant::now();
-    primaries.iter_mut().try_for_each(Primary::await_leader_key)?;
-    application.run_until(started + WARM_UP)?;
+    primaries.iter_mut().try_for_each(Primary::take_leader_key)?;
+    application.run_until(Instant::now() + WARM_UP)?;
     // A busy machine may have caused an election.
     application.execute(&format!("move {leader}"))?;
 

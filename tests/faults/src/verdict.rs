@@ -8,6 +8,9 @@ use crate::rule;
 use crate::scenarios::{Program, Scenario};
 use crate::ways::Way;
 
+/// The client begins calls every 0.1 s. After a longer pause than this, a miss may be the machine's.
+const CLIENT_PAUSE_S_MAX: f64 = 0.5;
+
 #[derive(Debug)]
 pub(crate) struct Run {
     pub(crate) scenario: &'static Scenario,
@@ -32,6 +35,13 @@ impl Run {
         for way in Way::ALL {
             let failures = self.cell_failures(way, all).into_iter();
             misses.extend(failures.map(|text| Miss::failure(format!("{}: {text}", way.name()))));
+        }
+        let pause = self.figures.as_ref().map_or(0.0, |figures| figures.client_pause_s);
+        if !misses.is_empty() && pause > CLIENT_PAUSE_S_MAX {
+            let text = format!(
+                "the machine was so busy that the client paused for {pause:.1} s; repeat with --at-once 1"
+            );
+            misses.push(Miss { text, is_failure: false });
         }
         for miss in &mut misses {
             miss.text =
