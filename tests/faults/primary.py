@@ -21,6 +21,8 @@ import time
 from patroni.dcs import get_dcs
 from patroni.exceptions import DCSError
 
+LOG = logging.getLogger(__name__)
+
 TIMES = {"ttl": 30, "loop_wait": 10, "retry_timeout": 10}
 
 # The cycles begin in this second of the fault and of each later ten, which is within every stall.
@@ -78,7 +80,7 @@ class Primary:
             with self.in_cycle:
                 is_counted = self.is_counting
                 error = self.cycle(position)
-                logging.info(
+                LOG.info(
                     "cycle at %s: %s", self.dcs._client._base_uri, error or "renewed"
                 )
                 if is_counted:
