@@ -365,6 +365,7 @@ impl Connection {
             receive: Receive::Waiting(answer),
             messages: Messages::default(),
             received: self.received.clone(),
+            is_refused: false,
         })
     }
 
@@ -390,6 +391,7 @@ pub struct Exchange {
     receive: Receive,
     messages: Messages,
     received: Option<Arc<Notify>>,
+    is_refused: bool,
 }
 
 #[derive(Debug)]
@@ -442,11 +444,21 @@ impl Exchange {
         Ok(self.messages.next_length().unwrap_or(0))
     }
 
+    /// After an error: whether the server has stated that it has not begun the call (RFC 9113, 8.7).
+    pub fn is_refused(&self) -> bool {
+        self.is_refused
+    }
+
     /// Returns false if there is no more data.
     async fn receive_data(&mut self) -> Result<bool, Error> {
         if let Receive::Waiting(answer) = &mut self.receive {
-            let (head, body) =
-                answer.await.map_err(|error| Error::broken("no response", error))?.into_parts();
+            let answer = answer.await.map_err(|error| {
+                // h2 returns a GOAWAY only for the streams after the last one that it names.
+                self.is_refused = error.is_remote()
+                    && (error.is_go_away() || error.reason() == Some(h2::Reason::REFUSED_STREAM));
+                Error::broken("no response", error)
+            });
+            let (head, body) = answer?.into_parts();
             self.receive = Receive::Open { headers: head.headers, body };
         }
         let Receive::Open { body, .. } = &mut self.receive else { unreachable!("opened just now") };

@@ -341,6 +341,11 @@ methods! {
                 needs: |_| Root(Own), served_by_learner: |_| true,
                 relay: |_| Relay::Never, while_withdrawn: |_| Served;
         }
+        "quorate.Relay" {
+            "PermitWatch": unary(pb::RangeRequest) => watch::permit::permit_watch,
+                audit: |_| only_denials(),
+                needs: |_| CheckedByHandler, relay: |_| Relay::Never;
+        }
         "quorate.Health" {
             "Report" [diagnosis]: unary(health::Request) => maintenance::health_report,
                 audit: |_| only_denials(),

@@ -1,7 +1,8 @@
 //! The client of a connection, which all its calls share.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicI64;
+use std::time::Instant;
 
 use server::{MemberId, RelayedClient};
 use tls::Remote;
@@ -19,16 +20,29 @@ pub(crate) struct Origin {
     pub certificate: Option<Arc<str>>,
     /// Whether the connection is a tunnel of a peer. Its calls are neither rejected nor relayed again.
     pub is_relayed: bool,
-    /// Whether its client has seen a response of a peer, which may be ahead of this member.
-    pub is_ahead: AtomicBool,
+    /// The highest revision that its client has seen in a response of a peer; 0 if there is none.
+    pub relayed_revision: AtomicI64,
     /// Locked while it is opened, so that a connection has only one.
-    pub tunnel: Mutex<Option<Box<Tunnel>>>,
+    pub tunnel: Mutex<Option<Box<Attempt>>>,
+}
+
+/// The last attempt to open a tunnel.
+#[derive(Debug)]
+pub(crate) struct Attempt {
+    pub peer: MemberId,
+    pub result: Result<Tunnel, Failures>,
+}
+
+/// The first and the last of the attempts in a row that have failed.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Failures {
+    pub first: Instant,
+    pub last: Instant,
 }
 
 /// The connection on which this member relays the calls of one client.
 #[derive(Debug, Clone)]
 pub(crate) struct Tunnel {
-    pub peer: MemberId,
     pub connection: client::Connection,
     pub is_tls: bool,
 }
@@ -42,7 +56,7 @@ impl Origin {
             common_name: client.common_name.map(Arc::from),
             certificate: client.certificate.map(Arc::from),
             is_relayed: true,
-            is_ahead: AtomicBool::default(),
+            relayed_revision: AtomicI64::default(),
             tunnel: Mutex::default(),
         }
     }

@@ -41,6 +41,9 @@ impl Hub {
     /// A watcher that a compaction has ended gets no second cancellation.
     fn is_denied(&self, stream: &Stream, key: WatcherKey) -> bool {
         let watcher = &self.watchers[&key];
-        watcher.state != WatcherState::Compacted && !stream.permits(&watcher.watched)
+        let version = stream.permit.as_ref().map_or(0, |permit| permit.version());
+        watcher.state != WatcherState::Compacted
+            && version >= watcher.permitted_version
+            && !stream.permits(&watcher.watched)
     }
 }

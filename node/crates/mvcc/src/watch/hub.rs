@@ -15,7 +15,7 @@ use super::budget::Budget;
 use super::direct::Deferred;
 use super::event::{Cancellation, Change, Event, Events, Response};
 use super::group::{Group, Watched, WatcherKey};
-use super::permit::{Permit, denial};
+use super::permit::{Permit, Permitted, denial};
 use super::queue::{Pushed, Queue};
 
 /// Transactions kept while any watcher is unsynced: a watcher that has almost caught up gets the
@@ -137,6 +137,8 @@ pub(super) struct Watcher {
     pub(super) start: i64,
     /// The last revision that another member has reported for it, see `supply.rs`; 0 if there is none.
     pub(super) supplied: i64,
+    /// See [`Permitted::version`].
+    pub(super) permitted_version: u64,
     pub(super) prev_kv: bool,
     fragment: bool,
     pub(super) progress_notify: bool,
@@ -354,12 +356,11 @@ impl WatchHub {
         }
     }
 
-    /// `permitted_at` is the revision of another member that has checked the permission.
     pub(super) fn create(
         &self,
         stream: StreamKey,
         request: &pb::WatchCreateRequest,
-        permitted_at: Option<i64>,
+        permitted: Option<Permitted>,
     ) -> bool {
         self.with(|hub, wakes| {
             let refusal = match (
@@ -369,12 +370,18 @@ impl WatchHub {
                 (_, ..0) => Refusal::NegativeStart,
                 (None, _) => Refusal::EmptyRange,
                 (Some(watched), _) => {
-                    let own = hub.streams.get(&stream).filter(|_| permitted_at.is_none());
+                    let own = hub.streams.get(&stream).filter(|_| permitted.is_none());
                     if own.is_some_and(|own| !own.permits(&watched)) {
                         hub.refuse(stream, &Refusal::Other(&denial()), wakes);
                         return false;
                     }
-                    if hub.add_watcher(stream, request, watched, permitted_at.unwrap_or(0), wakes) {
+                    if hub.add_watcher(
+                        stream,
+                        request,
+                        watched,
+                        permitted.unwrap_or_default(),
+                        wakes,
+                    ) {
                         return true;
                     }
                     Refusal::DuplicateId
@@ -484,7 +491,7 @@ impl Hub {
         stream_key: StreamKey,
         request: &pb::WatchCreateRequest,
         watched: Watched,
-        supplied: i64,
+        permitted: Permitted,
         wakes: &mut Wakes,
     ) -> bool {
         let key = WatcherKey(self.new_key());
@@ -508,7 +515,7 @@ impl Hub {
         let start = request.start_revision;
         let is_filtered = |filter| request.filters().any(|requested| requested == filter);
         let synced = start == 0 || start > self.current;
-        let now = self.current.max(supplied);
+        let now = self.current.max(permitted.revision);
         let watcher = Box::new(Watcher {
             stream: stream_key,
             queue: stream.queue.clone(),
@@ -520,7 +527,8 @@ impl Hub {
                 no_delete: is_filtered(FilterType::Nodelete),
             },
             start,
-            supplied,
+            supplied: permitted.revision,
+            permitted_version: permitted.version,
             prev_kv: request.prev_kv,
             fragment: request.fragment,
             progress_notify: request.progress_notify,

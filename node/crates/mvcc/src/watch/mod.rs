@@ -56,7 +56,7 @@ use api::etcdserverpb as pb;
 
 pub use event::{Cancellation, Change, Event, Events, PriorRecords, Response};
 pub use hub::{StreamLag, WatchCounts, WatchHub};
-pub use permit::Permit;
+pub use permit::{Permit, Permitted};
 pub use queue::Sink;
 pub use split::fragments;
 pub use supply::Supplied;
@@ -119,10 +119,9 @@ impl WatchStream {
         self.hub().create(self.key, request, None)
     }
 
-    /// [`WatchStream::create`] for a request that another member has permitted at `revision`, which
-    /// is then what "now" means.
-    pub fn create_permitted(&self, request: &pb::WatchCreateRequest, revision: i64) -> bool {
-        self.hub().create(self.key, request, Some(revision))
+    /// [`WatchStream::create`] for a request that another member has permitted.
+    pub fn create_permitted(&self, request: &pb::WatchCreateRequest, permitted: Permitted) -> bool {
+        self.hub().create(self.key, request, Some(permitted))
     }
 
     /// Returns requests for the events that the watchers still need, to be sent to another member.

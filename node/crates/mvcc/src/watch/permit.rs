@@ -11,6 +11,20 @@ use std::fmt;
 pub trait Permit: Send + Sync {
     /// The arguments are those of a range request.
     fn may_read(&self, key: &[u8], range_end: &[u8]) -> bool;
+
+    /// Grows with each change of the permissions.
+    fn version(&self) -> u64 {
+        0
+    }
+}
+
+/// Another member, which is ahead of this store, has permitted a watcher.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Permitted {
+    /// Its revision, which is what "now" means for the watcher.
+    pub revision: i64,
+    /// Its [`Permit::version`]. The earlier permissions, which this store has yet to pass, do not count.
+    pub version: u64,
 }
 
 impl fmt::Debug for dyn Permit {

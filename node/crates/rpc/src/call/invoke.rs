@@ -139,10 +139,10 @@ where
         admission::wait_for_election(context, call).await;
     }
     before_handler(context, call, rules, &request, &mut audited).await?;
-    if call.origin.is_ahead.load(Ordering::Relaxed)
+    if call.origin.relayed_revision.load(Ordering::Relaxed) != 0
         && (rules.while_withdrawn)(&request) == WhileWithdrawn::ServedIfIntact
     {
-        relay::catch_up(context, call).await;
+        relay::catch_up(context, call).await?;
     }
     if rules.is_compaction {
         Box::pin(withdrawal::wait_for_moving_watches(context, call)).await;

@@ -24,21 +24,18 @@ use server::member::access::Vouched;
 
 use crate::call::context::{CallInfo, Context};
 use crate::call::stream::{Encode, Responses, Sender};
-use crate::call::tunnel;
+use crate::call::tunnel::{self, NoTunnel};
 use crate::limits::memory::{Held, Line, Memory, SMALL_BYTES_MAX};
 use crate::status::Status;
 
 /// Request metadata in a tunnel: a [`Vouched`] as `<version or *>:<user in base64>`.
 pub(crate) const USER_METADATA: &str = "quorate-relayed-user";
 
-/// After a peer has failed, the time for the monitor to find another one.
+/// After a peer has failed, the time for the monitor to find another one. Later calls run here at once.
 const NEXT_PEER_WAIT: Duration = Duration::from_secs(3);
 
 /// The pause before a call is repeated at the same peer.
 const REPEAT_PAUSE: Duration = Duration::from_millis(100);
-
-/// A member that ends its relay because it has recovered needs less than this for a read.
-const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Messages of a relayed stream that are queued for the client.
 const MESSAGES_WAITING: usize = 2;
@@ -89,14 +86,13 @@ pub(crate) async fn ends(context: &Context, peer: MemberId) {
 
 /// After a relay, lets this member reach what the client has seen. With etcd, a client with one endpoint
 /// finds its own writes also by a serializable read, and not among the events of a later watch.
-pub(crate) async fn catch_up(context: &Context, call: &CallInfo) {
-    let is_ahead = &call.origin.is_ahead;
-    if is_ahead.load(Ordering::Relaxed) {
-        let read = context.raft_client.linearizable_read();
+pub(crate) async fn catch_up(context: &Context, call: &CallInfo) -> Result<(), api::Error> {
+    let seen = call.origin.relayed_revision.load(Ordering::Relaxed);
+    if seen > context.member.state.get().mvcc.revision() {
         // Boxed, so that the tasks of other calls stay small.
-        let _ = Box::pin(tokio::time::timeout(CATCH_UP_TIME_MAX, read)).await;
-        is_ahead.store(false, Ordering::Relaxed);
+        Box::pin(context.raft_client.linearizable_read()).await?;
     }
+    Ok(())
 }
 
 /// Relays a call with one response. `None`: it has had no effect, and no peer takes it.
@@ -108,6 +104,9 @@ pub(crate) async fn unary(
     request: &Encoded,
 ) -> Option<Result<Bytes, Status>> {
     let (_, first) = first_response(context, call, path, relay, request).await?;
+    if let Some(revision) = first.as_ref().ok().and_then(|first| revision_of(first.as_ref()?)) {
+        call.origin.relayed_revision.fetch_max(revision, Ordering::Relaxed);
+    }
     let empty = || Status::new(api::Code::Internal, "quorate: a relayed call has no response");
     Some(first.and_then(|first| first.ok_or_else(empty)))
 }
@@ -156,12 +155,11 @@ async fn first_response(
                 first = receive(&context.shared.memory, &mut exchange) => first,
                 () = ends(context, peer), if relay == Relay::Read => continue,
             };
-            call.origin.is_ahead.store(true, Ordering::Relaxed);
             let has_stopped = |failure: &Failure| failure.message == api::Error::Stopped.text();
             match first {
                 Ok(Err(failure)) if is_repeatable && has_stopped(&failure) => {}
                 Ok(first) => return Some((exchange, passed_on(first))),
-                Err(_) if is_repeatable => {}
+                Err(_) if is_repeatable || exchange.is_refused() => {}
                 Err(_) => return Some((exchange, Err(lost()))),
             }
         }
@@ -200,16 +198,23 @@ pub(crate) async fn open(
 ) -> Option<Relayed> {
     loop {
         let peer = peer_for(context, call)?;
-        if let Some(mut tunnel) = tunnel::to(context, &call.origin, peer).await {
-            if relay == Relay::Password && call.origin.is_tls && !tunnel.is_tls {
-                return None;
+        match tunnel::to(context, &call.origin, peer).await {
+            Ok(mut tunnel) => {
+                if relay == Relay::Password && call.origin.is_tls && !tunnel.is_tls {
+                    return None;
+                }
+                set_metadata(&mut tunnel.connection, call, vouched.as_ref());
+                if let Ok(exchange) = tunnel.connection.exchange(path).await {
+                    return Some(Relayed { exchange, peer });
+                }
+                tokio::time::sleep(REPEAT_PAUSE).await;
             }
-            set_metadata(&mut tunnel.connection, call, vouched.as_ref());
-            if let Ok(exchange) = tunnel.connection.exchange(path).await {
-                return Some(Relayed { exchange, peer });
+            Err(NoTunnel::NoRoom) => return None,
+            Err(NoTunnel::FailsSince(since)) => {
+                let deadline = since + NEXT_PEER_WAIT;
+                tokio::time::timeout_at(deadline.into(), ends(context, peer)).await.ok()?;
             }
         }
-        tokio::time::timeout(NEXT_PEER_WAIT, ends(context, peer)).await.ok()?;
     }
 }
 
@@ -238,6 +243,13 @@ pub(crate) fn vouched(value: &HeaderValue) -> Option<Vouched> {
         user: String::from_utf8(BASE64_STANDARD.decode(user).ok()?).ok()?,
         auth_version: if version == "*" { None } else { Some(version.parse().ok()?) },
     })
+}
+
+/// The revision in the header of a response, which is its first field.
+fn revision_of(response: &[u8]) -> Option<i64> {
+    const HEADER_KEY: u8 = 1 << 3 | WireType::LengthDelimited as u8;
+    let header = response.strip_prefix(&[HEADER_KEY])?;
+    Some(api::etcdserverpb::ResponseHeader::decode_length_delimited(header).ok()?.revision)
 }
 
 fn passed_on(next: Result<Option<Bytes>, Failure>) -> Result<Option<Bytes>, Status> {

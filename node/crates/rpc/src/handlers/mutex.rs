@@ -163,7 +163,12 @@ fn is_held(context: &Context, name: &[u8]) -> bool {
 
 impl Acquisition {
     async fn run(self, mut answer: Answer) {
-        match self.contend(&mut answer).await {
+        let contended = tokio::select! {
+            contended = self.contend(&mut answer) => contended,
+            // Its key would get the lock without this member noticing, and keep all others waiting.
+            () = relay::begins(&self.context), if self.may_move => Err(api::Error::Withdrawn.into()),
+        };
+        match contended {
             Ok(acquired) => {
                 let created = acquired.created;
                 let send = || answer.send(Ok(acquired)).is_ok();
@@ -194,7 +199,6 @@ impl Acquisition {
 
     async fn contend(&self, answer: &mut Answer) -> Result<Acquired, Status> {
         let contender = &self.contender;
-        let relay_begins = relay::begins(&self.context);
         // Not cancelled with the call: its result is needed to delete the key.
         let (mut acquired, is_alone) = Box::pin(self.enqueue(answer)).await?;
         if is_alone {
@@ -211,8 +215,6 @@ impl Acquisition {
         let revision = tokio::select! {
             revision = turn => revision?,
             () = answer.closed() => return Err(api::Error::ContextCanceled.into()),
-            // Its key would get the lock without this member noticing, and keep all others waiting.
-            () = relay_begins, if self.may_move => return Err(api::Error::Withdrawn.into()),
             _ = stopping.wait_for(Option::is_some) => return Err(api::Error::Stopped.into()),
         };
         // etcd answers `Campaign` with the header from before the wait.

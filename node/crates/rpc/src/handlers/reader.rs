@@ -47,6 +47,10 @@ impl Reader {
 }
 
 impl Permit for Reader {
+    fn version(&self) -> u64 {
+        self.context.member.state.get().auth.version()
+    }
+
     fn may_read(&self, key: &[u8], range_end: &[u8]) -> bool {
         let member = &self.context.member;
         let auth = &member.state.get().auth;

@@ -8,6 +8,7 @@
 
 mod creator;
 mod direct;
+pub(crate) mod permit;
 mod supply;
 
 use std::sync::Arc;
@@ -92,7 +93,7 @@ async fn serve(
     };
     let result = tokio::select! {
         result = read_requests(&creator, requests, &capacity) => result,
-        never = supply.run() => match never {},
+        status = supply.run() => Err(status),
         result = send_responses(&direct, &reader, &stream, &wake, &capacity, sender) => result,
         status = unconfirmed.confirm() => Err(status),
         status = admission::leader_lost(context), if call.require_leader => Err(status),

@@ -259,6 +259,14 @@ impl Connections {
         OpenConnection { all: self.clone(), number, activity, _memory: memory }
     }
 
+    /// Counts a connection that this member opens for a client, unless that would make others wait.
+    /// The last eighth of the descriptors stays free for new clients.
+    pub(crate) fn open_if_spare(self: &Arc<Self>) -> Option<OpenConnection> {
+        let spare_max = self.connections_max - self.connections_max / 8;
+        let is_spare = self.open.lock().connections.len() < spare_max;
+        (is_spare && !self.footprints.is_tight()).then(|| self.open())
+    }
+
     /// Changes of the text of [`health::Cause::FilesUsedUp`].
     pub(crate) fn shortage(&self) -> watch::Receiver<Option<String>> {
         self.shortage.subscribe()

@@ -147,7 +147,7 @@ async fn accept_until_stop(
                 common_name: opened.common_name,
                 certificate: certificate.map(|certificate| certificate.name().into()),
                 is_relayed: false,
-                is_ahead: Default::default(),
+                relayed_revision: Default::default(),
                 tunnel: Default::default(),
             };
             let tls_memory = || open.footprint().charge(footprint::TLS_BYTES);

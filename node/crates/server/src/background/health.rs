@@ -41,8 +41,7 @@ pub(super) async fn run(member: Arc<Member>, raft_client: Arc<RaftClient>) {
                 if monitor.begins_check(!peers.is_terminated()) {
                     let leader = MemberId(member.progress.leader());
                     let relay = monitor.relay().map(MemberId);
-                    let is_audited = member.audit.is_some();
-                    peers.set(member.peers.check_serving(leader, relay, is_audited).fuse());
+                    peers.set(member.peers.check_serving(leader, relay, member.audit_rules()).fuse());
                 }
             }
         }

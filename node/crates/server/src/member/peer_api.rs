@@ -140,8 +140,13 @@ impl PeerApi for MemberApi {
                 Question::Relay => member.check_relay(&request).await,
                 Question::LeaseTimes => member.lease_times(&request).await,
                 Question::CaughtUp => {
-                    // A member that starts has no watches yet.
-                    if member.lifecycle.is_published() && !member.health.service().is_withdrawn() {
+                    let is_connected = |peer| member.peers.active_since(peer).is_some();
+                    let has_moved_watches = member.health.service().is_withdrawn()
+                        && member.health.relay().is_none_or(is_connected);
+                    let may_move_watches = member.config.requests.auto_withdraw
+                        && member.state.get().mvcc.watch_hub().has_streams()
+                        && !has_moved_watches;
+                    if may_move_watches {
                         let _ = raft_client.linearizable_read().await;
                     }
                     Ok(Bytes::from_static(b"{}"))

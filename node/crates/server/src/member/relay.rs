@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use rafthttp::ServeTunnel;
+use sha2::{Digest as _, Sha256};
 use tokio::sync::{Mutex, mpsc};
 
 use crate::member::Member;
@@ -32,6 +33,13 @@ impl Member {
         next.expect("the member has the sender")
     }
 
+    /// A digest of what the audit log records, and of what happens if it cannot; `None` without one.
+    pub fn audit_rules(&self) -> Option<u64> {
+        let config = &self.audit.as_ref()?.config;
+        let digest = Sha256::digest(format!("{:?} {:?}", config.policy, config.on_failure));
+        digest.first_chunk().copied().map(u64::from_be_bytes)
+    }
+
     /// Answers the check of a peer that looks for a relay.
     pub(crate) async fn check_relay(&self, request: &Bytes) -> Result<Bytes, &'static str> {
         self.admit_relay(request).await?;
@@ -50,8 +58,8 @@ impl Member {
 
     async fn admit_relay(&self, request: &Bytes) -> Result<Request, &'static str> {
         let request = self.peers.verify_relay(request).await?;
-        if request.is_audited && self.audit.is_none() {
-            return Err("the sender has an audit log, and this member has none");
+        if request.audit_rules.is_some() && request.audit_rules != self.audit_rules() {
+            return Err("the sender has an audit log, and this member none with the same rules");
         }
         if !self.lifecycle.is_published() || self.lifecycle.is_stopping() {
             return Err(crate::peers::STARTING_OR_STOPPING);

@@ -14,7 +14,7 @@ impl Member {
     /// Whether another voter serves reads and does not doubt its data.
     pub(crate) async fn has_better_peer(&self) -> bool {
         let leader = MemberId(self.progress.leader());
-        self.peers.check_serving(leader, None, self.audit.is_some()).await.serving > 0
+        self.peers.check_serving(leader, None, self.audit_rules()).await.serving > 0
     }
 
     /// Halts a damaged member whose database is full, if another can serve. It does not compact, so

@@ -43,8 +43,8 @@ pub struct AcceptedTunnel {
 pub(crate) struct Request {
     from: u64,
     process: u64,
-    /// Whether the sender has an audit log. Its calls must not escape that by being relayed.
-    pub is_audited: bool,
+    /// The rules of the sender's audit log, which its calls must not escape by being relayed.
+    pub audit_rules: Option<u64>,
     pub client: RelayedClient,
 }
 
@@ -53,10 +53,10 @@ impl Peers {
     pub(super) async fn accepts_relay(
         &self,
         url: &str,
-        is_audited: bool,
+        audit_rules: Option<u64>,
         deadline: Instant,
     ) -> bool {
-        let mut body = self.relay_request(is_audited, RelayedClient::default());
+        let mut body = self.relay_request(audit_rules, RelayedClient::default());
         body.resize(PADDING_BYTES, b' ');
         let peer_client = self.peer_client(deadline);
         let answer = peer_client.ask(url, self.cluster_id, Question::Relay, body.into()).await;
@@ -71,10 +71,10 @@ impl Peers {
         &self,
         peer: MemberId,
         client: RelayedClient,
-        is_audited: bool,
+        audit_rules: Option<u64>,
         deadline: Instant,
     ) -> Result<(Box<dyn Duplex>, bool), rafthttp::Error> {
-        let request = self.relay_request(is_audited, client);
+        let request = self.relay_request(audit_rules, client);
         let mut last = rafthttp::Error::NoUrl { what: "a tunnel" };
         for (url, deadline) in with_deadlines(&self.urls(peer), Instant::now(), deadline) {
             match self.peer_client(deadline).tunnel(&url, &request).await {
@@ -109,8 +109,8 @@ impl Peers {
         Err("the member does not confirm at its peer URL that it has sent this request")
     }
 
-    fn relay_request(&self, is_audited: bool, client: RelayedClient) -> Vec<u8> {
-        let request = Request { from: self.id.0, process: self.process, is_audited, client };
+    fn relay_request(&self, audit_rules: Option<u64>, client: RelayedClient) -> Vec<u8> {
+        let request = Request { from: self.id.0, process: self.process, audit_rules, client };
         serde_json::to_vec(&request).expect("it has only numbers and texts")
     }
 }

@@ -26,17 +26,17 @@ enum Answer {
 
 impl Peers {
     /// Checks all other voters at the same time. `relay` is the peer that executes this member's
-    /// calls now, and `is_audited` whether this member has an audit log.
+    /// calls now, and `audit_rules` are those of this member.
     pub(crate) async fn check_serving(
         &self,
         leader: MemberId,
         relay: Option<MemberId>,
-        is_audited: bool,
+        audit_rules: Option<u64>,
     ) -> health::Peers {
         let cluster = self.state.get().cluster.get();
         let others: Vec<MemberId> =
             cluster.voters().map(|voter| voter.id).filter(|id| *id != self.id).collect();
-        let answers = join_all(others.iter().map(|id| self.check_voter(*id, is_audited))).await;
+        let answers = join_all(others.iter().map(|id| self.check_voter(*id, audit_rules))).await;
         let count = |wanted: Answer| answers.iter().filter(|answer| **answer == wanted).count();
         let at_least = |least: Answer| {
             let answers = others.iter().zip(&answers);
@@ -73,7 +73,7 @@ impl Peers {
         join_all(waits).await;
     }
 
-    async fn check_voter(&self, id: MemberId, is_audited: bool) -> Answer {
+    async fn check_voter(&self, id: MemberId, audit_rules: Option<u64>) -> Answer {
         let now = Instant::now();
         let mut best = Answer::Silent;
         for (url, deadline) in with_deadlines(&self.urls(id), now, now + PEER_CHECK_TIME_MAX) {
@@ -83,7 +83,7 @@ impl Peers {
             let answers =
                 join3(peer_client.check_serving(&urls[0]), peer_client.version(&urls), async {
                     self.runs_quorate(id)
-                        && self.accepts_relay(&urls[0], is_audited, deadline).await
+                        && self.accepts_relay(&urls[0], audit_rules, deadline).await
                 });
             best = best.max(match answers.await {
                 (Ok(()), _, true) => return Answer::Relaying,

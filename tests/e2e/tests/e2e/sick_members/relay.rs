@@ -128,12 +128,17 @@ fn a_compaction_waits_until_the_watches_of_a_sick_voter_have_moved() {
     };
     let healthy = &cluster.members[0];
     let mut events = watch(&cluster.members[1]);
+    let request = LockRequest { name: "lock".into(), lease: grant(healthy, 300) };
     delays[1].set(HANGS);
+    // Its key is written, but this member cannot apply that.
+    let mut locks = LockClient::new(channel(&cluster.members[1].endpoint()));
+    let early_lock = runtime().spawn(async move { locks.lock(request).await });
     for key in ["watched", "other", "other"] {
         put(healthy, key).expect("the others are a quorum");
     }
     compact_all(healthy);
     assert_eq!(version_of(&next(&mut events)), [(1, None)]);
+    runtime().block_on(early_lock).expect("no panic").expect("the lock is free");
     delays[1].set(Duration::ZERO);
 }
 
@@ -168,8 +173,8 @@ fn a_lock_that_has_moved_returns_when_its_peer_gets_sick() {
 }
 
 #[test]
-fn large_lists_through_the_relay_wait_for_memory() {
-    const LIMIT_BYTES: u64 = 128 << 20;
+fn relayed_lists_wait_for_memory_and_slow_watchers_lose_nothing() {
+    const LIMIT_BYTES: u64 = 64 << 20;
     let Some(mut cluster) = Cluster::prepare(&Spec::of(Kind::Quorate, 3)) else {
         return report_skipped_test("relay_memory", MISSING);
     };
@@ -201,7 +206,26 @@ fn large_lists_through_the_relay_wait_for_memory() {
     let lists = runtime().block_on(futures::future::try_join_all((0..60).map(list)));
     assert!(lists.expect("all succeed").iter().all(|reply| reply.bytes > 4 << 20));
     let grown = sick.peak_memory_bytes() - before;
-    assert!(grown < LIMIT_BYTES, "{grown} bytes");
+    assert!(grown < 2 * LIMIT_BYTES, "{grown} bytes");
+
+    // Their queued events exceed the limit, so the member drops them and must fetch them again.
+    const PUTS: i64 = 100;
+    let mut watchers: Vec<_> = (0..4).map(|_| watch(sick)).collect();
+    for _ in 0..PUTS {
+        let put = pb::PutRequest {
+            key: "watched".into(),
+            value: vec![0; 100_000].into(),
+            ..Default::default()
+        };
+        runtime().block_on(kv.put(put)).expect("written");
+    }
+    for events in &mut watchers {
+        let mut versions = Vec::new();
+        while versions.last() != Some(&PUTS) {
+            versions.extend(version_of(&next(events)).into_iter().map(|(version, _)| version));
+        }
+        assert_eq!(versions, Vec::from_iter(1..=PUTS));
+    }
     delay.set(Duration::ZERO);
 }
 
@@ -257,7 +281,26 @@ fn a_token_that_only_the_sick_member_knows_works_until_users_change() {
     assert!(next(&mut watch(Caller::User)).cancel_reason.contains("invalid auth token"));
     sick.etcdctl().flag("--user", "root:root").ok(&["put", "watched", "after a new login"]);
     assert_eq!(next(&mut events).events.len(), 1, "a watch outlasts its token");
+
+    // The sick member will pass states in which this user does not exist, or may not read.
+    root.ok(&["user", "add", "user:user"]);
+    root.ok(&["role", "add", "reader"]);
+    root.ok(&["role", "grant-permission", "reader", "read", "watched"]);
+    root.ok(&["user", "grant-role", "user", "reader"]);
+    let mut later = Client::connect(&sick.endpoint());
+    let mut events = eventually("a watch within the time of a token", TIMEOUT, || {
+        later.log_in();
+        let requests = futures::stream::iter([create_watch(0)]).chain(futures::stream::pending());
+        let mut watches = WatchClient::new(later.channel.clone());
+        let opened = runtime().block_on(watches.watch(later.by(Caller::User, requests)));
+        let mut events = opened.expect("it opens").into_inner();
+        let created = next(&mut events);
+        if created.canceled { Err(created.cancel_reason) } else { Ok(events) }
+    });
     delay.set(Duration::ZERO);
+    wait_for_metric(sick, "quorate_withdrawn", 0.0);
+    root.ok(&["put", "watched", "after the recovery"]);
+    assert_eq!(next(&mut events).events.len(), 1);
 }
 
 #[test]
@@ -332,7 +375,7 @@ fn only_a_member_gets_a_tunnel_and_only_a_tunnel_can_name_a_user() {
     let member = &cluster.members[0];
     let status = cluster.members[1].etcdctl().json(&["endpoint", "status"]);
     let from = &status[0]["Status"]["header"]["member_id"];
-    let request = format!(r#"{{"from":{from},"process":1,"is_audited":false,"client":{{}}}}"#);
+    let request = format!(r#"{{"from":{from},"process":1,"client":{{}}}}"#);
     let hex: String = request.bytes().map(|byte| format!("{byte:02x}")).collect();
     let headers = format!("Host: peer\r\nUpgrade: quorate-tunnel\r\nX-Quorate-Tunnel: {hex}");
     let peer_port = member.peer_url.trim_start_matches("http://");

@@ -67,7 +67,7 @@ fn a_compaction_at_the_peer_first_cancels_only_a_watcher_that_is_ahead() {
     let mut store = Fixture::new();
     let (own, _) = stream(&store);
     own.create(&request("a", "", 0));
-    own.create_permitted(&request("a", "", 0), 7);
+    own.create_permitted(&request("a", "", 0), Permitted { revision: 7, version: 0 });
     let needs = own.needs(0);
     assert_eq!(Vec::from_iter(needs.iter().map(|needed| needed.start_revision)), [2, 8]);
     assert_eq!(own.needs(needs[0].watch_id), needs[1..]);

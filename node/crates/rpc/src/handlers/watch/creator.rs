@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
-use mvcc::watch::WatchStream;
+use mvcc::watch::{Permitted, WatchStream};
 
 use super::supply::Supply;
 use crate::call::audited::AuditedCall;
@@ -41,12 +41,12 @@ impl Creator<'_> {
         }
         match permitted {
             Ok(None) => self.create_audited(create, audited).await,
-            Ok(Some(revision)) => {
+            Ok(Some(permitted)) => {
                 // The peer writes the line when it gets the copy. This member's disk may hang.
                 if let Some(audited) = audited {
                     audited.leave_to_peer();
                 }
-                if let Err(status) = self.create_within_limit(create, Some(revision)) {
+                if let Err(status) = self.create_within_limit(create, Some(permitted)) {
                     self.stream.refuse(&status.message);
                 }
             }
@@ -64,8 +64,8 @@ impl Creator<'_> {
     }
 
     /// Checks the token, and the permission to read the keys of a watch. If a peer has done that, it
-    /// returns the revision of that peer.
-    async fn permit(&self, create: &pb::WatchCreateRequest) -> Result<Option<i64>, Status> {
+    /// returns the state of that peer.
+    async fn permit(&self, create: &pb::WatchCreateRequest) -> Result<Option<Permitted>, Status> {
         if create.start_revision < 0 {
             return Ok(None); // rejected for this reason
         }
@@ -75,8 +75,8 @@ impl Creator<'_> {
             ..Default::default()
         };
         loop {
-            if let Some(revision) = self.supply.permit(&range).await {
-                return revision.map(Some);
+            if let Some(permitted) = self.supply.permit(&range).await {
+                return permitted.map(Some);
             }
             match self.permit_here(&range).await.map_err(Status::from) {
                 Err(status) if withdrawal::is_interruption(&status) => {}
@@ -88,7 +88,7 @@ impl Creator<'_> {
     async fn permit_here(&self, range: &pb::RangeRequest) -> Result<(), api::Error> {
         let member = &self.context.member;
         let raft_client = &self.context.raft_client;
-        relay::catch_up(self.context, self.call).await;
+        relay::catch_up(self.context, self.call).await?;
         let version = member.state.get().auth.version();
         let identity = member
             .permit_read(raft_client, &self.call.credentials, |check| check.range(range))
@@ -128,7 +128,7 @@ impl Creator<'_> {
     fn create_within_limit(
         &self,
         create: &pb::WatchCreateRequest,
-        permitted_at: Option<i64>,
+        permitted: Option<Permitted>,
     ) -> Result<bool, Status> {
         let shared = &self.context.shared;
         let bytes = self.stream.all_watchers_bytes();
@@ -140,8 +140,8 @@ impl Creator<'_> {
             );
             return Err(Status::new(api::Code::ResourceExhausted, text));
         }
-        let is_valid = match permitted_at {
-            Some(revision) => self.stream.create_permitted(create, revision),
+        let is_valid = match permitted {
+            Some(permitted) => self.stream.create_permitted(create, permitted),
             None => self.stream.create(create),
         };
         self.supply.note_created();

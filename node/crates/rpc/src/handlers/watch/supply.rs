@@ -5,20 +5,20 @@
 //! stream and opens another one from the revisions that the watchers then need.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::watch_request::RequestUnion;
 use client::Exchange;
 use marks::mark;
-use mvcc::watch::{Supplied, WatchStream};
+use mvcc::watch::{Permitted, Supplied, WatchStream};
 use prost::Message as _;
 use server::member::access::Vouched;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::permit::{self, WatchPermit};
 use crate::call::context::{CallInfo, Context};
 use crate::call::relay::{self, Encoded, Relay, Relayed};
 use crate::handlers::reader::Reader;
@@ -48,13 +48,24 @@ pub(super) struct Supply<'a> {
     unconfirmed: &'a Unconfirmed,
     /// Whether the client waits for a progress notification that the peer should give.
     wants_progress: AtomicBool,
+    /// The highest revision that a peer has reported; 0 if there is none.
+    peer_revision: AtomicI64,
     /// Notified of a new watcher, and of a progress request.
     changed: Notify,
+}
+
+/// Why the stream at the peer is dropped.
+enum Dropped {
+    /// Another one is opened if this member still relays.
+    Again,
+    /// The peer does not permit a copy. Its watcher would stay silent, so its client must ask again.
+    Refused,
 }
 
 /// The copies of the watchers at the peer, by their numbers in [`WatchStream::needs`].
 struct Copies<'a> {
     stream: &'a WatchStream,
+    peer_revision: &'a AtomicI64,
     exchange: Exchange,
     copies: BTreeMap<i64, Copy>,
     last_number: i64,
@@ -69,7 +80,9 @@ struct Stranded {
 }
 
 struct Copy {
-    /// Its start revision.
+    /// The revision that the watcher needed when the copy was made.
+    needed: i64,
+    /// The first revision of its next response.
     from: i64,
     /// Whether the peer has created it. An earlier progress notification does not cover it.
     is_created: bool,
@@ -83,21 +96,31 @@ impl<'a> Supply<'a> {
         reader: &'a Reader,
         unconfirmed: &'a Unconfirmed,
     ) -> Self {
-        let wants_progress = AtomicBool::new(false);
-        Self { context, call, stream, reader, unconfirmed, wants_progress, changed: Notify::new() }
+        Self {
+            context,
+            call,
+            stream,
+            reader,
+            unconfirmed,
+            wants_progress: AtomicBool::new(false),
+            peer_revision: AtomicI64::new(0),
+            changed: Notify::new(),
+        }
     }
 
-    /// Has the peer check the permission for a new watcher, because the users and roles of this member
-    /// are old. Returns the peer's revision; `None` if this member does not relay.
-    pub(super) async fn permit(&self, range: &pb::RangeRequest) -> Option<Result<i64, Status>> {
+    /// Has the peer check the permission for a new watcher. `None` if this member does not relay.
+    pub(super) async fn permit(
+        &self,
+        range: &pb::RangeRequest,
+    ) -> Option<Result<Permitted, Status>> {
         relay::peer_for(self.context, self.call)?;
-        let count = pb::RangeRequest { count_only: true, ..range.clone() };
-        let count = Encoded(count.encode_to_vec().into());
-        let path = "/etcdserverpb.KV/Range";
-        let counted = Box::pin(relay::unary(self.context, self.call, path, Relay::Read, &count));
-        Some(counted.await?.and_then(|counted| {
-            let header = pb::RangeResponse::decode(counted).ok().and_then(|counted| counted.header);
-            header.map(|header| header.revision).ok_or_else(Status::undecodable)
+        let range = Encoded(range.encode_to_vec().into());
+        let response = relay::unary(self.context, self.call, permit::PATH, Relay::Read, &range);
+        Some(Box::pin(response).await?.and_then(|response| {
+            let permit = WatchPermit::decode(response).map_err(|_| Status::undecodable())?;
+            self.reader.set_user(permit.user);
+            self.peer_revision.fetch_max(permit.revision, Ordering::Relaxed);
+            Ok(Permitted { revision: permit.revision, version: permit.auth_version })
         }))
     }
 
@@ -115,36 +138,44 @@ impl<'a> Supply<'a> {
         self.changed.notify_one();
     }
 
-    /// Supplies the watchers whenever this member relays.
-    pub(super) async fn run(&self) -> Infallible {
+    /// Supplies the watchers whenever this member relays. Returns only with an error for the stream.
+    pub(super) async fn run(&self) -> Status {
         let mut relay = self.context.member.health.relay_changes();
         loop {
             let _ = relay.wait_for(|relay| relay.is_some() && !self.call.origin.is_relayed).await;
             // Boxed, so that the tasks of other streams stay small.
-            Box::pin(self.supply()).await;
+            if let Err(Dropped::Refused) = Box::pin(self.supply()).await {
+                let text = "quorate: this member is sick, and its peer does not permit a watch of this stream; create the watches again";
+                return Status::new(api::Code::Unavailable, text);
+            }
             self.answer_progress();
             tokio::time::sleep(PAUSE).await;
             while self.stream.waiting() > 0 {
                 tokio::time::sleep(PAUSE).await;
             }
-            // A login that this member has lacked may be applied now.
-            if let Some(user) = self.context.member.user_of(&self.call.credentials) {
-                self.reader.set_user(user);
-            }
         }
     }
 
     /// Runs one stream at the peer, until it fails or the relay ends.
-    async fn supply(&self) -> Option<()> {
+    async fn supply(&self) -> Result<(), Dropped> {
+        // The first watcher names the user.
+        while self.stream.lag().watchers == 0 {
+            self.answer_progress();
+            self.changed.notified().await;
+        }
         let vouched = match self.reader.user().filter(|_| self.unconfirmed.is_empty()) {
             Some(user) => Some(Vouched { user: user.to_owned(), auth_version: None }),
             None => self.context.member.vouch_for(&self.call.credentials),
         };
         let path = "/etcdserverpb.Watch/Watch";
-        let Relayed { exchange, peer } =
-            relay::open(self.context, self.call, path, Relay::ByHandler, vouched).await?;
+        let opened = relay::open(self.context, self.call, path, Relay::ByHandler, vouched).await;
+        let Some(Relayed { exchange, peer }) = opened else {
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
+            return Ok(());
+        };
         let mut copies = Copies {
             stream: self.stream,
+            peer_revision: &self.peer_revision,
             exchange,
             copies: BTreeMap::new(),
             last_number: 0,
@@ -153,10 +184,11 @@ impl<'a> Supply<'a> {
         let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut ends = std::pin::pin!(relay::ends(self.context, peer));
+        let mut was_progress_wanted = false;
         copies.add_new()?;
         loop {
             tokio::select! {
-                () = &mut ends => return None,
+                () = &mut ends => return Ok(()),
                 () = self.changed.notified() => {
                     copies.add_new()?;
                     if self.wants_progress.load(Ordering::Relaxed) {
@@ -165,12 +197,16 @@ impl<'a> Supply<'a> {
                 }
                 _ = ticks.tick() => {
                     // The peer does not answer while a copy begins after its current revision.
-                    self.answer_progress();
+                    if was_progress_wanted {
+                        self.answer_progress();
+                    }
+                    was_progress_wanted = self.wants_progress.load(Ordering::Relaxed);
                     copies.request_progress()?;
                     copies.end_stranded()?;
                 }
                 received = relay::receive(&self.context.shared.memory, &mut copies.exchange) => {
-                    let response = pb::WatchResponse::decode(received.ok()?.ok()??).ok()?;
+                    let Ok(Ok(Some(encoded))) = received else { return Ok(()) };
+                    let response = pb::WatchResponse::decode(encoded).map_err(|_| Dropped::Again)?;
                     copies.receive(&response).await?;
                     if is_progress(&response) {
                         self.answer_progress();
@@ -187,47 +223,62 @@ impl<'a> Supply<'a> {
     }
 }
 
-/// Each method returns `None` if the stream at the peer must be dropped.
 impl Copies<'_> {
-    fn add_new(&mut self) -> Option<()> {
-        for create in self.stream.needs(self.last_number) {
+    fn add_new(&mut self) -> Result<(), Dropped> {
+        for mut create in self.stream.needs(self.last_number) {
             self.last_number = self.last_number.max(create.watch_id);
-            let copy = Copy { from: create.start_revision, is_created: false };
-            self.copies.insert(create.watch_id, copy);
+            let needed = create.start_revision;
+            // A copy that begins in the peer's future would keep it from reporting its progress.
+            let from = match self.peer_revision.load(Ordering::Relaxed) {
+                0 => needed,
+                known => needed.min(known),
+            };
+            create.start_revision = from;
+            self.copies.insert(create.watch_id, Copy { needed, from, is_created: false });
             self.send(RequestUnion::CreateRequest(create))?;
         }
-        Some(())
+        Ok(())
     }
 
-    fn request_progress(&mut self) -> Option<()> {
+    fn request_progress(&mut self) -> Result<(), Dropped> {
         self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}))
     }
 
-    async fn receive(&mut self, response: &pb::WatchResponse) -> Option<()> {
+    async fn receive(&mut self, response: &pb::WatchResponse) -> Result<(), Dropped> {
         let number = response.watch_id;
-        let revision = response.header.as_ref()?.revision;
+        let revision = response.header.as_ref().ok_or(Dropped::Again)?.revision;
+        let compact_revision = response.compact_revision;
+        self.peer_revision.fetch_max(revision.max(compact_revision), Ordering::Relaxed);
         if is_progress(response) {
             let created = self.copies.iter().filter(|(_, copy)| copy.is_created);
             for number in created.map(|(number, _)| *number).collect::<Vec<_>>() {
                 self.pass_on(number, revision, &[]).await?;
             }
-        } else if response.compact_revision != 0 {
+            return Ok(());
+        }
+        if response.created && response.canceled {
+            return Err(Dropped::Refused);
+        }
+        // The others have been cancelled by this member.
+        let Some(copy) = self.copies.get_mut(&number) else { return Ok(()) };
+        if compact_revision != 0 {
             mark!("peer has compacted what a relayed watcher needs");
-            let compact_revision = response.compact_revision;
+            if compact_revision <= copy.needed {
+                return Err(Dropped::Again);
+            }
             if !self.stream.supply_compacted(number, compact_revision, true) {
                 self.stranded.push(Stranded { number, compact_revision, since: Instant::now() });
             }
-            self.cancel(number)?;
+            self.cancel(number)
         } else if response.canceled {
-            // If the permission has ended, this member cancels the watcher when it applies that.
-            self.copies.remove(&number);
+            Err(Dropped::Refused)
         } else if response.created {
-            self.copies.get_mut(&number)?.is_created = true;
+            copy.is_created = true;
+            Ok(())
         } else {
             mark!("watcher gets its events from a peer");
-            self.pass_on(number, revision, &response.events).await?;
+            self.pass_on(number, revision, &response.events).await
         }
-        Some(())
     }
 
     async fn pass_on(
@@ -235,39 +286,43 @@ impl Copies<'_> {
         number: i64,
         through: i64,
         events: &[api::mvccpb::Event],
-    ) -> Option<()> {
-        let Some(Copy { from, .. }) = self.copies.get(&number) else {
-            return Some(());
+    ) -> Result<(), Dropped> {
+        let Some(Copy { from, .. }) = self.copies.get_mut(&number) else {
+            return Ok(());
         };
         let deadline = Instant::now() + FULL_WAIT;
         loop {
             match self.stream.supply(number, *from, through, events) {
-                Supplied::Done => return Some(()),
+                Supplied::Done => {
+                    // If the hub drops these events again, the next response must find the gap.
+                    *from = through.saturating_add(1).max(*from);
+                    return Ok(());
+                }
                 Supplied::Gone => return self.cancel(number),
                 Supplied::Full if Instant::now() < deadline => tokio::time::sleep(PAUSE).await,
-                Supplied::Full | Supplied::Gap => return None,
+                Supplied::Full | Supplied::Gap => return Err(Dropped::Again),
             }
         }
     }
 
     /// A watcher that this member's store has moved on meanwhile gets a copy on the next stream.
-    fn end_stranded(&mut self) -> Option<()> {
+    fn end_stranded(&mut self) -> Result<(), Dropped> {
         let mut have_ended = true;
-        for stranded in self.stranded.extract_if(.., |one| one.since.elapsed() > STRANDED_TIME_MAX)
-        {
-            have_ended &=
-                self.stream.supply_compacted(stranded.number, stranded.compact_revision, false);
+        let is_due = |stranded: &mut Stranded| stranded.since.elapsed() > STRANDED_TIME_MAX;
+        for Stranded { number, compact_revision, .. } in self.stranded.extract_if(.., is_due) {
+            have_ended &= self.stream.supply_compacted(number, compact_revision, false);
         }
-        have_ended.then_some(())
+        if have_ended { Ok(()) } else { Err(Dropped::Again) }
     }
 
-    fn cancel(&mut self, watch_id: i64) -> Option<()> {
+    fn cancel(&mut self, watch_id: i64) -> Result<(), Dropped> {
         self.copies.remove(&watch_id);
         self.send(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }))
     }
 
-    fn send(&mut self, request: RequestUnion) -> Option<()> {
-        self.exchange.send(&pb::WatchRequest { request_union: Some(request) }).ok()
+    fn send(&mut self, request: RequestUnion) -> Result<(), Dropped> {
+        let request = pb::WatchRequest { request_union: Some(request) };
+        self.exchange.send(&request).map_err(|_| Dropped::Again)
     }
 }
 
