@@ -85,7 +85,7 @@ const RELAPSE_WAIT_MAX: u32 = 30;
 
 /// A leader that is only slow hands over while fewer than this many changes of the leader are recent.
 /// If a slow disk moves from member to member, each hand-over would cost more than it gains.
-const RECENT_LEADERS_MAX: u32 = 5;
+const RECENT_LEADERS_MAX: u32 = 2;
 
 /// Samples after which one change of the leader is no longer recent.
 const RECENT_LEADER_SAMPLES: u32 = 240;
@@ -192,7 +192,8 @@ impl Monitor {
         let is_same_leader = sample.leader_changes == last.leader_changes;
         self.since_new_leader =
             if is_same_leader { self.since_new_leader.saturating_add(1) } else { 0 };
-        let debt = if is_same_leader { 0 } else { RECENT_LEADER_SAMPLES };
+        let debt =
+            if is_same_leader || last.leader_changes == 0 { 0 } else { RECENT_LEADER_SAMPLES };
         let debt_max = RECENT_LEADERS_MAX * RECENT_LEADER_SAMPLES;
         self.leader_debt = debt_max.min(self.leader_debt.saturating_sub(1) + debt);
         let is_withdrawn = self.service().is_withdrawn();
@@ -328,7 +329,9 @@ impl Monitor {
         }
         // Beyond this limit, raft's own monitor still replaces a leader that applies nothing.
         let may_hand_over = self.leader_debt <= (RECENT_LEADERS_MAX - 1) * RECENT_LEADER_SAMPLES;
-        may_hand_over && (self.is_disk_slow || self.advice() == Service::Withdrawn)
+        // Not before the relay begins, which would then wait for the new leader.
+        let is_stuck = self.advice() == Service::Withdrawn && self.peers_served >= PEERS_SERVE_MIN;
+        may_hand_over && (self.is_disk_slow || is_stuck)
     }
 
     /// What is wrong with the progress of this member.

@@ -219,7 +219,7 @@ fn a_slow_leader_stays_after_many_changes_of_the_leader() {
         }
         member.write(1, 11);
     }
-    assert!((10..10 + RECENT_LEADERS_MAX).contains(&hand_overs), "{hand_overs}");
+    assert!((10..=10 + RECENT_LEADERS_MAX).contains(&hand_overs), "{hand_overs}");
 }
 
 #[test]
