@@ -353,7 +353,9 @@ mod tests {
         let progress = RaftProgress::new(MemberId(1), Duration::from_secs(1), 1, 0);
         for (does_fail, expected) in [(false, Ok(())), (true, Err(api::Error::TooManyRequests))] {
             progress.set_database_fails(does_fail);
-            progress.offer_status(true, || Status { apply_stalled: true, ..Status::default() });
+            let mut status = Status::default();
+            status.apply_stalled = true;
+            progress.offer_status(true, || status);
             assert_eq!(progress.admit_proposal(), expected);
         }
     }
