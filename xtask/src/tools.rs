@@ -85,9 +85,9 @@ const HELM_LINK_FLAGS: &str = "-s -w \
 const CONTAINERD_LINK_FLAGS: &str =
     "-s -w -X github.com/containerd/containerd/v2/version.Version=v2.4.2";
 
-/// The programs of a Kubernetes node, and cluster DNS. They take minutes to build and need root, so
-/// they are built only if they are named, as `make test-kube` and `make run-kube` do.
-pub(crate) const NODE: &[&str] = &["kube-node", "containerd", "coredns"];
+/// The programs of a Kubernetes node, kubeadm, and cluster DNS. They take minutes to build and need root,
+/// so they are built only if they are named, as `make test-kube` and `make run-kube` do.
+pub(crate) const NODE: &[&str] = &["kube-node", "kubeadm", "containerd", "coredns"];
 
 /// Releases of etcd that only the long suite `migration` uses. They are built only if they are named.
 pub(crate) const MIGRATION: &[&str] = &["etcd-3.5.30"];
@@ -548,6 +548,18 @@ const TOOLSETS: &[Toolset] = &[
                 version: Some(("--version", "Kubernetes v1.37.2")),
             },
         ],
+    },
+    Toolset {
+        name: "kubeadm",
+        module: KUBE_MODULE,
+        sources: &[],
+        link_flags: KUBE_LINK_FLAGS,
+        programs: &[Program {
+            name: "kubeadm",
+            package: "k8s.io/kubernetes/cmd/kubeadm",
+            kind: Kind::Main,
+            version: Some(("version --output=short", "v1.37.2")),
+        }],
     },
     Toolset {
         name: "containerd",
