@@ -17,7 +17,8 @@
 //! compared.
 //!
 //! The images `etcd` and `etcd-shell` have etcd's conventions instead; see [`etcd`].
-//! Two images are for the test cluster: `pause` for its sandboxes, and `old-etcd` as the source of a migration.
+//! Four images are for the test cluster: `pause` for its sandboxes, `old-etcd` as the source of a migration,
+//! and `control-plane` and `real-etcd` for the static Pods of kubeadm.
 
 mod etcd;
 mod layout;
@@ -103,16 +104,19 @@ const PROGRAM_IMAGES: &[ProgramImage] = &[
 const DEFAULT_IMAGES: &[&str] = &["quorate", "quorate-operator"];
 
 /// Images for the test cluster, with programs of `cargo xtask tools`.
-const NODE_IMAGES: &[&str] = &["pause", "old-etcd"];
+const NODE_IMAGES: &[&str] = &["pause", "old-etcd", "control-plane", "real-etcd"];
 
-/// `cargo xtask images [--quick] [--twice] [NAME..]`: builds the named images, or those in
-/// [`DEFAULT_IMAGES`]. With `--quick`, the programs are built like that of `make run`.
+/// `cargo xtask images [--quick] [--twice] [--prebuilt=FILE] [NAME..]`: builds the named images, or
+/// those in [`DEFAULT_IMAGES`]. With `--quick`, the programs are built like that of `make run`. With
+/// `--prebuilt`, the image `etcd` has that member, and the `quorate-backup` next to it.
 pub(crate) fn command(arguments: &[String]) -> Result<()> {
     let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
     let twice = has("--twice");
     let profile = if has("--quick") { "quick" } else { "release" };
     let mut chosen = arguments.to_vec();
     chosen.retain(|argument| argument != "--twice" && argument != "--quick");
+    let prebuilt = arguments.iter().find_map(|argument| argument.strip_prefix("--prebuilt="));
+    chosen.retain(|argument| !argument.starts_with("--prebuilt="));
     let chosen = chosen.as_slice();
     let names = PROGRAM_IMAGES.iter().map(|image| image.name);
     let names = names.chain(etcd::NAMES);
@@ -131,7 +135,9 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     for name in wanted {
         let image = match PROGRAM_IMAGES.iter().find(|image| image.name == name) {
             Some(image) => program_image(image, profile, twice)?,
-            None if etcd::NAMES.contains(&name) => etcd::image(name, profile)?,
+            None if etcd::NAMES.contains(&name) => {
+                etcd::image(name, profile, prebuilt.map(Path::new))?
+            }
             None => node_image(name)?,
         };
         let tag = image.config.reference.rsplit(':').next().unwrap_or("none");
@@ -296,6 +302,14 @@ fn node_image(name: &str) -> Result<Image> {
         layer.file(name, 0o755, tool(name)?);
         let run = json!({ "Entrypoint": ["/pause"], "WorkingDir": "/" });
         (run, vec![layer])
+    } else if name == "control-plane" || name == "real-etcd" {
+        let control_plane = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
+        let etcd = ["etcd", "etcdctl", "etcdutl"];
+        for program in if name == "real-etcd" { etcd } else { control_plane } {
+            layer.file(&format!("usr/local/bin/{program}"), 0o755, tool(program)?);
+        }
+        layer.directory("tmp", 0o1777, 0);
+        (json!({ "Env": ["PATH=/usr/local/bin"], "WorkingDir": "/" }), vec![layer])
     } else {
         layer.file("usr/local/bin/etcd", 0o755, tool("etcd-3.5.37")?);
         layer.file("usr/local/bin/etcdctl", 0o755, tool("etcdctl")?);

@@ -119,7 +119,8 @@ cargo xtask COMMAND
                   and those with the name of a long suite;
                   --core and --large select the tools of these tiers of `ci`
   images [NAME..] write an OCI layout and a tar of quorate and quorate-operator to target/images (= make images);
-                  QUORATE_VERSION sets the version and the tag; --twice builds again in a clone and compares
+                  QUORATE_VERSION sets the version and the tag; --twice builds again in a clone and compares;
+                  for tests, --prebuilt=FILE puts that member and the quorate-backup next to it into the image etcd
   pgo             record a profile of the member under load (= make pgo); with QUORATE_PGO=FILE, release and
                   images optimise the member by it
   release [ARCH..] write archives, .deb and .rpm for amd64 and arm64 to target/dist (= make release);

@@ -21,10 +21,14 @@ const WITH_SHELL: &str = "etcd-shell";
 /// The programs that k0smotron's scripts call. They are copied from this machine, like the libraries.
 const SHELL_PROGRAMS: [&str; 5] = ["bin/bash", "bin/awk", "bin/cat", "bin/grep", "bin/touch"];
 
-/// Builds the programs with this cargo profile, and returns the image that has one of [`NAMES`].
-pub(super) fn image(name: &str, profile: &str) -> Result<Image> {
+/// Builds the programs with this cargo profile, unless they are `prebuilt`, and returns the image that
+/// has one of [`NAMES`].
+pub(super) fn image(name: &str, profile: &str, prebuilt: Option<&Path>) -> Result<Image> {
     let architecture = architecture()?;
-    let programs = programs::build(Architecture::named(architecture)?, profile)?;
+    let programs = match prebuilt {
+        Some(member) => programs::prebuilt(member)?,
+        None => programs::build(Architecture::named(architecture)?, profile)?,
+    };
     let mut layer = Tree::default();
     for (folder, mode, files) in [
         ("usr/local/bin", 0o755, &programs.executables[..]),

@@ -172,7 +172,7 @@ impl Packer<'_> {
     }
 
     fn documents(&self) -> Vec<PathBuf> {
-        let mut documents = self.programs.licenses.to_vec();
+        let mut documents = self.programs.licenses.clone();
         documents.extend(MANUAL.map(|page| paths::workspace().join(page)));
         documents
     }

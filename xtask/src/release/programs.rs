@@ -11,7 +11,7 @@ use super::crates::Linked;
 use super::licenses;
 use super::pgo::Profile;
 use super::toolchain::{Architecture, Toolchain};
-use crate::{Result, paths, steps};
+use crate::{Result, install, paths, steps};
 
 /// The cargo features of the released program.
 const FEATURES: &str = "opentelemetry";
@@ -32,7 +32,7 @@ pub(crate) struct Programs {
     pub(crate) executables: [PathBuf; 4],
     pub(crate) boms: Vec<Bom>,
     /// Quorate's licence, those of its libraries, and those of etcd's tools and their modules.
-    pub(crate) licenses: [PathBuf; 3],
+    pub(crate) licenses: Vec<PathBuf>,
 }
 
 /// Builds the programs with the cargo profile `release` or `quick`.
@@ -45,7 +45,9 @@ pub(crate) fn build(architecture: Architecture, profile: &str) -> Result<Program
     let mut programs = Programs {
         executables: [PACKAGES[0], PACKAGES[1], tools[0], tools[1]].map(|name| folder.join(name)),
         boms: Vec::new(),
-        licenses: ["LICENSE", "LICENSES-libraries", "LICENSES-etcd"].map(|name| folder.join(name)),
+        licenses: ["LICENSE", "LICENSES-libraries", "LICENSES-etcd"]
+            .map(|name| folder.join(name))
+            .into(),
     };
     let toolchain = Toolchain::ensure(architecture)?;
     let linked = PACKAGES.map(|name| Linked::read(name, &selection(name), &architecture.triple()));
@@ -81,6 +83,19 @@ pub(crate) fn build(architecture: Architecture, profile: &str) -> Result<Program
         programs.boms.push(Bom::of_go(tool, &folder.join(tool))?);
     }
     Ok(programs)
+}
+
+/// This member, the `quorate-backup` next to it, and etcd's tools of `cargo xtask tools`. They are only
+/// for tests, because their licences and bills of materials are unknown.
+pub(crate) fn prebuilt(member: &Path) -> Result<Programs> {
+    // An image takes the name of a program from its file.
+    let link = target().join("prebuilt").join(MEMBER);
+    let member = std::path::absolute(member).map_err(|error| format!("--prebuilt: {error}"))?;
+    install::link(&member, &link)?;
+    let backup = member.with_file_name(PACKAGES[1]);
+    let [etcdctl, etcdutl] = ["etcdctl", "etcdutl"].map(|name| paths::tools_dir().join(name));
+    let executables = [link, backup, etcdctl, etcdutl];
+    Ok(Programs { executables, boms: Vec::new(), licenses: Vec::new() })
 }
 
 /// Builds only the member, as for a release but with further flags of the compiler.

@@ -11,6 +11,11 @@ import (
 )
 
 func main() {
+	// Before an upgrade, kubeadm waits for a Job that runs `pause -v`.
+	if len(os.Args) > 1 && os.Args[1] == "-v" {
+		println("pause")
+		return
+	}
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGCHLD)
 	for received := range signals {
