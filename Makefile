@@ -47,13 +47,16 @@
 #                   IMAGES=--quick uses images without optimisation, which build much faster
 #   make kube-scenarios
 #                   of these only the scenarios with IPv6, TLS, auth and the API server on Quorate
+#   make test-kubeadm
+#                   kubeadm itself with the image etcd: init, join, exchange, hung disks, upgrade, restore; takes IMAGES;
+#                   ARGS="init renew" selects stages; QUORATE_BIN=FILE takes that member, and quorate-backup next to it
 #
 #   `cargo xtask help` lists further commands, and `cargo xtask help variables` the variables of the tests.
 
 # Tests are built for the whole workspace in one call. A single package, or programs without tests, would need other
 # features of the same libraries, and cargo would compile these once more.
 
-.PHONY: help run test test-all test-changed check docs qualify kube-scenarios kube-other-scenarios test-profiles tools more simulate chaos-membership bench bench-size bench-operator bench-faults bench-backup image-etcd pgo release test-release need-rust need-go
+.PHONY: help run test test-all test-changed check docs qualify kube-scenarios kube-other-scenarios test-kubeadm test-profiles tools more simulate chaos-membership bench bench-size bench-operator bench-faults bench-backup image-etcd pgo release test-release need-rust need-go
 .DEFAULT_GOAL := help
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
@@ -193,6 +196,12 @@ kube-other-scenarios: kube-tools kube-images
 	@$(KUBE_CLUSTER) test --nodes 1 --ip-families ipv6,ipv4 install helm_test three_members reach_every_family $(ARGS)
 	@$(KUBE_CLUSTER) test --nodes 1 --ip-families ipv4,ipv6 install helm_test three_members reach_every_family $(ARGS)
 	@$(KUBE_CLUSTER) cleanup --nodes 1
+
+test-kubeadm: need-rust need-go
+	@cargo xtask tools etcd kube kube-node kubeadm containerd
+	@cargo xtask images $(IMAGES) $(if $(QUORATE_BIN),--prebuilt=$(QUORATE_BIN)) etcd real-etcd control-plane pause
+	cargo build --package kubecluster
+	@exec $(KUBE_CLUSTER) kubeadm $(ARGS)
 
 # `images --quick` also builds kube-cluster and the plugin.
 run-kube: need-rust need-go

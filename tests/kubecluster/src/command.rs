@@ -56,7 +56,8 @@ pub(crate) fn send(dir: &Path, words: &[&str]) -> Result<String> {
     }
 }
 
-fn running_cluster() -> Result<PathBuf> {
+/// The directory of the only running cluster, or the one in `QUORATE_KUBE_DIR`.
+pub(crate) fn running_cluster() -> Result<PathBuf> {
     if let Some(dir) = std::env::var_os("QUORATE_KUBE_DIR") {
         return Ok(dir.into());
     }

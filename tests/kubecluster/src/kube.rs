@@ -131,12 +131,20 @@ impl Kube {
     }
 }
 
+/// The tag of the image `etcd` for this version of Quorate. It begins with the pinned version of etcd.
+pub(crate) fn etcd_tag(version: &str) -> Result<String> {
+    let module = include_str!("../../tools/etcd/go.mod");
+    let mut pins = module.split_whitespace().skip_while(|word| !word.contains("/etcd/api/"));
+    let etcd_version = pins.nth(1).context("the module has no version of etcd")?;
+    Ok(format!("{}-quorate.{version}", etcd_version.trim_start_matches('v')))
+}
+
 /// The image archive that `cargo xtask images` writes.
 pub(crate) fn archive(name: &str, tag: &str) -> Result<PathBuf> {
     let file = workspace().join(format!("target/images/{name}-{tag}.tar"));
     ensure!(
         file.exists(),
-        "{} does not exist; `make test-kube` and `make run-kube` build it",
+        "{} does not exist; `make test-kube`, `test-kubeadm` or `run-kube` builds it",
         file.display()
     );
     Ok(file)

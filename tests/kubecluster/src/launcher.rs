@@ -11,9 +11,15 @@ use crate::cgroups;
 use crate::command::clusters;
 use crate::control_plane::Store;
 use crate::family::Family;
-use crate::network::missing;
+use crate::network::{first_child, missing};
 use crate::process::{run, system, tool, tools, workspace};
 use crate::supervisor::{Plan, SOCKET};
+
+/// The store of a cluster without a control plane, whose nodes run only containerd.
+pub(crate) const NO_STORE: &str = "none";
+
+/// The file in the directory of the cluster with the supervisor's PID on this machine.
+pub(crate) const SUPERVISOR_PID: &str = "supervisor.pid";
 
 /// The options of `up`.
 #[derive(Debug)]
@@ -21,7 +27,7 @@ pub(crate) struct Options {
     /// 1 to 3.
     pub nodes: u8,
     pub families: Vec<Family>,
-    /// `etcd` or `quorate`.
+    /// `etcd`, `quorate`, or [`NO_STORE`].
     pub store: String,
     /// Image archives for every node.
     pub images: Vec<PathBuf>,
@@ -52,8 +58,8 @@ impl Options {
                     };
                 }
                 "--store" => match value()? {
-                    name @ ("etcd" | "quorate") => options.store = name.to_owned(),
-                    other => bail!("--store {other}: expected etcd or quorate"),
+                    name @ ("etcd" | "quorate" | NO_STORE) => options.store = name.to_owned(),
+                    other => bail!("--store {other}: expected etcd, quorate or none"),
                 },
                 "--image" => {
                     let file = value()?;
@@ -113,7 +119,7 @@ impl Running {
             group: group.clone(),
             nodes: options.nodes,
             families: options.families.clone(),
-            store: store(&options.store)?,
+            store: (options.store != NO_STORE).then(|| store(&options.store)).transpose()?,
             images,
         };
         let file = dir.join("plan.json");
@@ -121,6 +127,8 @@ impl Running {
         let first = first_process(&file)?;
         let mut running = Self { dir, group, first, keep: options.keep, signals };
         running.until_ready()?;
+        let supervisor = first_child(running.first.id())?;
+        std::fs::write(running.dir.join(SUPERVISOR_PID), supervisor.to_string())?;
         Ok(running)
     }
 
@@ -323,7 +331,7 @@ mod tests {
             format!("{error:#}")
         };
         assert_eq!(error_of(&["--nodes", "4"]), "--nodes 4: expected 1, 2 or 3");
-        assert_eq!(error_of(&["--store", "zk"]), "--store zk: expected etcd or quorate");
+        assert_eq!(error_of(&["--store", "zk"]), "--store zk: expected etcd, quorate or none");
         assert_eq!(error_of(&["--nodes"]), "--nodes needs a value");
         assert!(error_of(&["--image", "/nowhere.tar"]).contains("/nowhere.tar"));
         assert!(error_of(&["--colour"]).contains("unknown flag --colour"));

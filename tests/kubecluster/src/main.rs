@@ -29,6 +29,7 @@ mod command;
 mod control_plane;
 mod family;
 mod kube;
+mod kubeadm;
 mod launcher;
 mod network;
 mod node;
@@ -56,13 +57,14 @@ fn main() -> ExitCode {
 }
 
 fn run(words: &[&str]) -> Result<()> {
-    if matches!(words, ["up" | "show" | "test" | "cleanup", ..]) {
+    if matches!(words, ["up" | "show" | "test" | "kubeadm" | "cleanup", ..]) {
         process::need_workspace()?;
     }
     match words {
         ["up", rest @ ..] => launcher::up(rest),
         ["show", rest @ ..] => show::show(rest),
         ["test", rest @ ..] => show::test(rest),
+        ["kubeadm", rest @ ..] => kubeadm::command(rest),
         ["cleanup", rest @ ..] => cleanup::command(rest),
         ["client", rest @ ..] => client::command(rest),
         // Internal commands that `up` starts.
@@ -78,9 +80,10 @@ fn run(words: &[&str]) -> Result<()> {
 }
 
 const HELP: &str = "\
-kube-cluster up [--nodes N] [--store etcd|quorate] [--ip-families LIST] [--image FILE.tar].. [--keep]
+kube-cluster up [--nodes N] [--store etcd|quorate|none] [--ip-families LIST] [--image FILE.tar].. [--keep]
         Runs a Kubernetes cluster of N nodes (1 to 3, default 3) until Ctrl-C. Prints its KUBECONFIG.
-        --store  the program of the API server's own three members: etcd, or Quorate
+        --store  the program of the API server's own three members: etcd, or Quorate;
+                 with none there is no control plane, and the nodes run only containerd
         --ip-families  ipv4 (default), ipv6, or for dual-stack ipv4,ipv6 or ipv6,ipv4
         --image  image archives to import on every node
         --keep   keeps the files (logs, volumes) at the end
@@ -92,6 +95,9 @@ kube-cluster test --kubeconfig FILE [--registry NAME] [--plain] [SCENARIO..]
         Runs the test scenarios (= make test-kube). With --kubeconfig on that Kubernetes cluster, which pulls
         the images from --registry; scenarios that break nodes are skipped.
         The QuorateCluster has TLS and auth, unless --plain is given.
+kube-cluster kubeadm [--keep | --running] [STAGE..]
+        Runs kubeadm on three nodes with the image etcd (= make test-kubeadm). --help lists the stages.
+        --running  uses the nodes of `up --store none`, which keep their state for further stages
 kube-cluster cleanup [flags of up]
         Starts `show`, interrupts it like Ctrl-C, and fails if anything remains on this machine.
 kube-cluster client write|check ..

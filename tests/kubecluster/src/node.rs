@@ -24,7 +24,7 @@ use crate::relay::Relay;
 pub(crate) const NO_IPV6_PROFILE: &str = "no-ipv6.json";
 
 /// The sandbox image of Pods in containerd.
-const PAUSE: &str = "localhost/quorate-test-pause:1";
+pub(crate) const PAUSE: &str = "localhost/quorate-test-pause:1";
 
 /// Interval of the kubelet's status updates (default 10 s), short so that a lost node is detected
 /// within seconds.
@@ -90,10 +90,14 @@ impl Node {
         self.up.is_some()
     }
 
+    /// The first process of the node, in the supervisor's namespace.
+    pub(crate) fn pid(&self) -> Result<u32> {
+        Ok(self.up.as_ref().with_context(|| format!("{} is down", self.name))?.pid)
+    }
+
     /// A command in the namespaces of the node.
     pub(crate) fn enter(&self, program: impl AsRef<std::ffi::OsStr>) -> Result<Command> {
-        let up = self.up.as_ref().with_context(|| format!("{} is down", self.name))?;
-        Ok(enter(up.pid, program))
+        Ok(enter(self.pid()?, program))
     }
 
     /// Forwards an address of this machine to an address that the node can reach, such as that of a
@@ -159,6 +163,7 @@ impl Node {
             // leave the node.
             route(family.services(), &["dev", "eth0"])?;
         }
+        put(&disk.join("cni/net.d/10-pods.conflist"), &self.pod_network(&config.families))?;
         self.containerd(config, &conf)
     }
 
@@ -175,8 +180,9 @@ impl Node {
         }
         let mut command = Command::new("unshare");
         command
-            .args(["--mount", "--net", "--pid", "--fork", "--kill-child"])
+            .args(["--mount", "--net", "--pid", "--uts", "--fork", "--kill-child"])
             .args(["--mount-proc", "sh", "-euc", FIRST_PROCESS])
+            .env("NAME", &self.name)
             .env("DISK", disk)
             .env("CONF", conf)
             .env("PAUSE", tool("pause")?);
@@ -232,12 +238,9 @@ impl Node {
         Ok(())
     }
 
-    /// Joins the cluster: starts the kubelet, the Pod network and kube-proxy.
+    /// Joins the cluster: starts the kubelet and kube-proxy.
     pub(crate) fn join(&mut self, config: &ClusterConfig) -> Result<()> {
         let conf = self.folder.join("conf");
-        let networks = self.disk().join("cni/net.d");
-        fs::create_dir_all(&networks)?;
-        put(&networks.join("10-pods.conflist"), &self.pod_network(&config.families))?;
         let profiles = self.disk().join("lib/kubelet/seccomp");
         fs::create_dir_all(&profiles)?;
         put(&profiles.join(NO_IPV6_PROFILE), &no_ipv6())?;
@@ -373,7 +376,7 @@ fn no_ipv6() -> Value {
 fn enter(pid: u32, program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new("nsenter");
     command
-        .args(["--target", &pid.to_string(), "--mount", "--net", "--pid"])
+        .args(["--target", &pid.to_string(), "--mount", "--net", "--pid", "--uts"])
         .arg("--")
         .arg(program);
     command
@@ -393,6 +396,7 @@ fn put(file: &Path, value: &Value) -> Result<()> {
 /// node, files with these values are mounted over the real ones, so that the machine keeps its own
 /// settings. `/etc/kubernetes` is on the node's disk.
 const FIRST_PROCESS: &str = r#"
+echo "$NAME" >/proc/sys/kernel/hostname
 mount --make-rshared /
 mount --bind "$DISK" /var
 mkdir -p /var/lib/kubelet /var/lib/containerd /var/lib/cni /var/log/pods /var/log/containers /var/cni/net.d /var/tmp /var/volumes
@@ -431,6 +435,7 @@ disabled_plugins = [
   "io.containerd.snapshotter.v1.erofs",
   "io.containerd.snapshotter.v1.zfs",
   "io.containerd.tracing.processor.v1.otlp",
+  "io.containerd.internal.v1.opt",
   "io.containerd.internal.v1.tracing",
 ]
 

@@ -48,7 +48,7 @@ pub(crate) fn tool(name: &str) -> Result<PathBuf> {
     let path = tools().join(name);
     ensure!(
         path.exists(),
-        "{} does not exist; run `cargo xtask tools etcd kube helm kube-node containerd coredns`",
+        "{} does not exist; run `cargo xtask tools etcd kube helm kube-node kubeadm containerd coredns`",
         path.display()
     );
     Ok(path)

@@ -14,7 +14,7 @@ use crate::scenarios::{self, VERSION};
 
 /// The registry in the names of Quorate's images. The nodes of `kube-cluster up` have the images
 /// already.
-const REGISTRY: &str = "unpublished.invalid/quorate";
+pub(crate) const REGISTRY: &str = "unpublished.invalid/quorate";
 
 /// Time limit for three Pods, with the minimum healthy time between two of them.
 const TIMEOUT: Duration = Duration::from_secs(180);

@@ -30,8 +30,8 @@ pub(crate) struct Plan {
     /// 1 to 3.
     pub nodes: u8,
     pub families: Vec<Family>,
-    /// The store of the API server.
-    pub store: Store,
+    /// The store of the API server. Without one, the nodes wait for kubeadm.
+    pub store: Option<Store>,
     /// Image archives for every node.
     pub images: Vec<PathBuf>,
 }
@@ -56,7 +56,7 @@ struct Cluster {
     config: ClusterConfig,
     switch: Switch,
     nodes: Vec<Node>,
-    control: ControlPlane,
+    control: Option<ControlPlane>,
     relays: Vec<Relay>,
 }
 
@@ -75,16 +75,21 @@ impl Cluster {
         let switch = Switch::new(&logs)?;
         let mut nodes: Vec<Node> =
             (1..=plan.nodes).map(|number| Node::new(number, &plan.dir)).collect();
+        let Some(store) = &plan.store else {
+            for node in &mut nodes {
+                node.start(&config, &switch)?;
+            }
+            return Ok(Self { config, switch, nodes, control: None, relays: Vec::new() });
+        };
         // The API server needs a few seconds to start; meanwhile the nodes import their images.
-        let mut control =
-            ControlPlane::start(&plan.dir, &plan.store, &nodes, &switch, &plan.families)?;
+        let mut control = ControlPlane::start(&plan.dir, store, &nodes, &switch, &plan.families)?;
         for node in &mut nodes {
             node.start(&config, &switch)?;
         }
         control.ready()?;
         eprintln!(
             "kube-cluster: API server on three members of {} after {:.1} s",
-            plan.store.name,
+            store.name,
             start.elapsed().as_secs_f64()
         );
         for node in &mut nodes {
@@ -99,7 +104,7 @@ impl Cluster {
             names.join(", "),
             start.elapsed().as_secs_f64()
         );
-        Ok(Self { config, switch, nodes, control, relays: Vec::new() })
+        Ok(Self { config, switch, nodes, control: Some(control), relays: Vec::new() })
     }
 
     /// Handles one command: a line with a JSON list of words. The response is a line with `ok` or
@@ -159,9 +164,11 @@ impl Cluster {
                 return Ok(address);
             }
             ["guest", "start", stores] => {
-                return self.control.start_guest(stores, &self.config.families);
+                let control = self.control.as_mut().context("there is no control plane")?;
+                return control.start_guest(stores, &self.config.families);
             }
-            ["guest", "stop"] => self.control.stop_guest(),
+            ["guest", "stop"] => self.control.iter_mut().for_each(ControlPlane::stop_guest),
+            ["pid", name] => return Ok(self.node(name)?.pid()?.to_string()),
             ["status"] => return self.status(),
             _ => bail!("unknown command {words:?}"),
         }
@@ -176,8 +183,11 @@ impl Cluster {
             .with_context(|| format!("there is no node {name:?}"))?;
         let node = &mut self.nodes[position];
         node.start(&self.config, &self.switch)?;
+        let Some(control) = &mut self.control else {
+            return Ok(());
+        };
         node.join(&self.config)?;
-        self.control.until_nodes_are_ready(&[name.to_owned()], &mut self.nodes)
+        control.until_nodes_are_ready(&[name.to_owned()], &mut self.nodes)
     }
 
     fn node(&mut self, name: &str) -> Result<&mut Node> {
@@ -189,7 +199,7 @@ impl Cluster {
 
     fn status(&mut self) -> Result<String> {
         let mut text = String::new();
-        for (name, is_running) in self.control.processes() {
+        for (name, is_running) in self.control.iter_mut().flat_map(ControlPlane::processes) {
             text += &format!("{name}\t{}\n", if is_running { "running" } else { "exited" });
         }
         for node in &mut self.nodes {

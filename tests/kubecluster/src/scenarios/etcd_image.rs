@@ -8,16 +8,13 @@ use serde_json::json;
 
 use super::{TIMEOUT, TestCluster, VERSION};
 use crate::family::Family;
-use crate::kube::archive;
+use crate::kube::{archive, etcd_tag};
 use crate::node::Node;
 use crate::process::{run, tool, until};
 
 /// The static Pod that `kubeadm init` writes, and the address of the node on which it did.
 const MANIFEST: &str = include_str!("../../../kubetest/tests/kube/kubeadm/node-1.yaml");
 const RECORDED_ADDRESS: &str = "192.168.10.11";
-
-/// The pin of etcd, whose version begins the tag of the image.
-const ETCD_MODULE: &str = include_str!("../../../tools/etcd/go.mod");
 
 /// The name of its mirror Pod.
 const POD: &str = "etcd-node1";
@@ -35,9 +32,7 @@ const ETCDCTL: [&str; 4] = [
 /// Runs the image as kubeadm's static Pod, in which only the image is changed, and without a command.
 pub(super) fn run_the_etcd_image(test: &TestCluster) -> Result<String> {
     let kube = &test.kube;
-    let mut pins = ETCD_MODULE.split_whitespace().skip_while(|word| !word.contains("/etcd/api/"));
-    let etcd_version = pins.nth(1).context("the module has no version of etcd")?;
-    let tag = format!("{}-quorate.{VERSION}", etcd_version.trim_start_matches('v'));
+    let tag = etcd_tag(VERSION)?;
     let image = format!("{}/etcd:{tag}", kube.registry);
     kube.node(&["image", &archive("etcd", &tag)?.display().to_string()])?;
 
