@@ -78,8 +78,11 @@ impl Options {
 
 /// `kube-cluster up`: runs a cluster until Ctrl-C.
 pub(crate) fn up(words: &[&str]) -> Result<()> {
-    let running = Running::start(&Options::parse(words)?)?;
-    println!("export KUBECONFIG={}", running.kubeconfig().display());
+    let options = Options::parse(words)?;
+    let running = Running::start(&options)?;
+    if options.store != NO_STORE {
+        println!("export KUBECONFIG={}", running.kubeconfig().display());
+    }
     println!("# Ctrl-C ends the cluster and removes it.");
     running.until_interrupted()
 }

@@ -117,8 +117,12 @@ impl Machine {
     }
 
     /// Sends one request to the API server of this node, and returns the body of the response.
-    pub(super) fn request(&self, words: &[&str]) -> Result<String> {
-        let output = self.kubectl(words)?.arg("--request-timeout=10s").output()?;
+    pub(super) fn request(&self, words: &[&str], body: &str) -> Result<String> {
+        // The body fits into the pipe.
+        let (input, mut writer) = std::io::pipe()?;
+        writer.write_all(body.as_bytes())?;
+        drop(writer);
+        let output = self.kubectl(words)?.arg("--request-timeout=10s").stdin(input).output()?;
         let error = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "{}: {}", words.join(" "), error.trim());
         Ok(String::from_utf8(output.stdout)?)
@@ -126,7 +130,7 @@ impl Machine {
 
     /// The body of a GET request to the API server of this node.
     pub(super) fn get(&self, path: &str) -> Result<String> {
-        self.request(&["get", "--raw", path])
+        self.request(&["get", "--raw", path], "")
     }
 
     pub(super) fn get_json(&self, path: &str) -> Result<Value> {

@@ -116,10 +116,8 @@ pub(super) fn round(machine: &Machine) -> Round {
 
 fn create(machine: &Machine, name: &str) -> Result<()> {
     let object = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name } });
-    machine.write(&format!("objects/{name}"), &object.to_string())?;
-    let file = format!("--filename=/var/root/objects/{name}");
-    let create = ["create", "--raw", CONFIG_MAPS, &file];
-    machine.request(&create).map(drop)
+    let create = ["create", "--raw", CONFIG_MAPS, "--filename=-"];
+    machine.request(&create, &object.to_string()).map(drop)
 }
 
 /// The names of all objects.
