@@ -8,6 +8,7 @@ pub(crate) mod due;
 pub(crate) mod locks;
 pub(crate) mod read_turns;
 
+use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, OnceLock};
 
 use metrics::Registry;
@@ -50,6 +51,8 @@ pub struct Shared {
     pub(crate) cancelled_changes: Arc<Semaphore>,
     /// One permit for each tunnel to a peer that is being opened.
     pub(crate) opening_tunnels: Semaphore,
+    /// The highest revision in the response to a relayed call of any client.
+    pub(crate) relayed_revision: AtomicI64,
     /// The metrics that these parts have declared.
     pub(crate) own_metrics: Registry,
     /// All metrics of the member, from the first scrape on.
@@ -86,6 +89,7 @@ impl Shared {
             removing_watchers: Mutex::default(),
             cancelled_changes: Arc::new(Semaphore::new(CANCELLED_CHANGES_MAX)),
             opening_tunnels: Semaphore::new(OPENING_TUNNELS_MAX),
+            relayed_revision: AtomicI64::new(0),
             own_metrics: registry,
             all_metrics: OnceLock::new(),
         }

@@ -95,6 +95,19 @@ pub(crate) async fn catch_up(context: &Context, call: &CallInfo) -> Result<(), a
     Ok(())
 }
 
+/// [`catch_up`] before a backup, with what any client has seen. Tools make a linearizable read first,
+/// often on another connection, and take it as proof that this member's data is current.
+pub(crate) async fn catch_up_with_all(context: &Context) -> Result<(), api::Error> {
+    let member = &context.member;
+    if context.shared.relayed_revision.load(Ordering::Relaxed) <= member.state.get().mvcc.revision()
+    {
+        return Ok(());
+    }
+    let read = context.raft_client.linearizable_read();
+    let read = tokio::time::timeout(member.config.raft.request_timeout(), read).await;
+    read.unwrap_or_else(|_| Err(api::Error::Timeout.with_reason(member.verdict())))
+}
+
 /// Relays a call with one response. `None`: it has had no effect, and no peer takes it.
 pub(crate) async fn unary(
     context: &Context,
@@ -106,6 +119,7 @@ pub(crate) async fn unary(
     let (_, first) = first_response(context, call, path, relay, request).await?;
     if let Some(revision) = first.as_ref().ok().and_then(|first| revision_of(first.as_ref()?)) {
         call.origin.relayed_revision.fetch_max(revision, Ordering::Relaxed);
+        context.shared.relayed_revision.fetch_max(revision, Ordering::Relaxed);
     }
     let empty = || Status::new(api::Code::Internal, "quorate: a relayed call has no response");
     Some(first.and_then(|first| first.ok_or_else(empty)))

@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 use crate::call::context::{ChangeOptions, Context};
 use crate::call::rules::{Basis, Needs};
 use crate::call::stream::{Encode, Responses, Sender};
-use crate::call::withdrawal;
+use crate::call::{relay, withdrawal};
 use crate::status::Status;
 
 /// Bytes of the file in one message of a snapshot (etcd `snapshotSendBufferSize`); `etcdutl
@@ -176,6 +176,7 @@ pub(crate) async fn snapshot(
     encode: Encode<pb::SnapshotResponse>,
 ) -> Result<Responses, Status> {
     let (sender, responses) = Sender::new(&context.shared.memory, SNAPSHOT_CHUNKS_WAITING, encode);
+    relay::catch_up_with_all(&context).await?;
     let version = context.member.snapshot_version().await?;
     let source = context.member.snapshot().await?;
     // The snapshot may have changes of users and roles that came after the check of the call.
