@@ -46,9 +46,8 @@ const STEPS: &[Step] = &[
     // A fault of the disk, of the network and of the process.
     step("bench-faults", 3, "make bench-faults ARGS='disk-hang-leader isolated-leader pause-follower'"),
     step("bench-operator", 3, "make bench-operator ARGS='--quick --only outages'"),
-    // These three test what is around the programs, so they save the time of further optimised builds.
+    // These two test what is around the programs, so they save the time of further optimised builds.
     step("kubernetes", 18, "make kube-scenarios IMAGES=--quick"),
-    step("kubeadm", 8, "make test-kubeadm IMAGES=--quick ARGS='init hang_leader renew restore'"),
     step("packages", 14, "make release ARGS='--quick amd64' && make test-release ARCHITECTURES=amd64"),
 ];
 

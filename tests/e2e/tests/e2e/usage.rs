@@ -466,8 +466,9 @@ fn explain_top_and_the_console_show_the_outage_of_a_member_that_has_withdrawn() 
     };
     console.until("/api/cluster", |seen| has_withdrawn(&seen["health"]));
     console.until("/api/cluster", |seen| {
-        assert!(!put(&sick, b"/small/k", b""));
-        seen["health"]["members"][0]["activity"]["failed_per_second"].as_f64() > Some(0.0)
+        // It relays the call.
+        assert!(put(&sick, b"/small/k", b""));
+        seen["health"]["members"][0]["activity"]["requests_per_second"].as_f64() > Some(0.0)
     });
     let report = crate::explain::until_cause(&sick, "DiskHangs");
     assert_eq!(report["clusters"][0]["failures_tolerated"], 0, "{report}");

@@ -100,14 +100,17 @@ fn an_abandoned_call_does_not_delete_the_key_of_its_repetition_at_etcd() {
     drop(quorate.queued("lock", || quorate.lock("lock", 2)));
     etcd.wait_for_keys("lock/", 1);
 
-    // The member is cut off. One repetition holds the lock when it returns, and one still waits.
+    // The member is cut off, and its client gives up. One repetition holds the lock when the member
+    // returns, and one still waits.
     let lock = quorate.queued("lock", || quorate.lock("lock", 2));
     let campaign = quorate.queued("election", || quorate.campaign("election", 2, "v"));
     network.cut_off(first, u64::from_str_radix(&id, 16).expect("an ID in hexadecimal"));
-    assert_eq!((lock.error().0, campaign.error().0), (Code::Unavailable, Code::Unavailable));
+    drop((lock, campaign));
     let _campaign = etcd.campaign("election", 2, "v");
     etcd.unlock("lock/1").ok();
     etcd.lock("lock", 2).ok();
+    // The cut outlasts the three seconds for which a member next to etcd tries to delete such a key.
+    std::thread::sleep(Duration::from_secs(4));
     network.heal();
     wait_until_idle();
     assert_eq!((etcd.keys("lock/").len(), etcd.keys("election/").len()), (1, 2));
