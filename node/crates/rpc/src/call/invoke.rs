@@ -291,7 +291,10 @@ async fn divert<Q, T, R: Future<Output = Option<Result<T, Status>>>>(
         // Its key would get the lock without this member noticing. The peer repeats the call.
         return Err(api::Error::Stopped.into());
     }
-    while !rules.always_admitted {
+    if rules.always_admitted {
+        return Ok(None);
+    }
+    loop {
         // The peer writes the line in its audit log.
         if (rules.relay)(request) != Relay::Never
             && let Some(result) = relayed().await
@@ -300,7 +303,7 @@ async fn divert<Q, T, R: Future<Output = Option<Result<T, Status>>>>(
         }
         let admitted = admission::admit(context, call, (rules.served_by_learner)(request));
         match withdrawal::admit(context, call, rule, admitted).await.map_err(Status::from) {
-            Ok(Admitted::Here) => break,
+            Ok(Admitted::Here) => return Ok(None),
             Ok(Admitted::DecideAgain) => {}
             Err(status) => {
                 let subject = || (rules.audit)(request);
@@ -311,7 +314,6 @@ async fn divert<Q, T, R: Future<Output = Option<Result<T, Status>>>>(
             }
         }
     }
-    Ok(None)
 }
 
 fn decode_again<Q: Message + Default>(encoded: &Encoded) -> Result<Q, Status> {
