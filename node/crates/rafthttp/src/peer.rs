@@ -99,25 +99,19 @@ impl Peer {
     }
 
     /// Queues a message: an append for the msgapp stream, any other for the message stream, or for
-    /// the pipeline while the peer has no stream. `None`: it was dropped; report it to raft.
+    /// the pipeline while that stream is down. `None`: it was dropped; report it to raft.
     pub(crate) fn push(&self, message: Message) -> Option<Route> {
         if self.is_paused() {
             return Some(Route::Stream);
         }
         let message_type = message.msg_type();
-        let mut pushed = Pushed::Detached(message);
-        if !self.remote {
-            if let Pushed::Detached(message) = pushed {
-                pushed = if message.msg_type == MessageType::MsgApp as i32 {
-                    self.msgapp.push(message)
-                } else {
-                    Pushed::Detached(message)
-                };
-            }
-            if let Pushed::Detached(message) = pushed {
-                pushed = self.message.push(message);
-            }
-        }
+        // Unlike in etcd, an append never takes the message stream. Where large packets are lost, it
+        // would block the heartbeats there, and the follower would lose its leader.
+        let pushed = match message_type {
+            _ if self.remote => Pushed::Detached(message),
+            MessageType::MsgApp => self.msgapp.push(message),
+            _ => self.message.push(message),
+        };
         let route = match pushed {
             Pushed::Queued => Some(Route::Stream),
             Pushed::Full => None,

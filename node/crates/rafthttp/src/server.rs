@@ -97,7 +97,8 @@ impl Server {
                     raft_intake::stream(&self.intake, &request, rest)
                 } else if let Some(id) = other.strip_prefix("/members/promote/") {
                     api.promote(&request, id).await
-                } else if let Some(question) = Question::ALL.iter().find(|one| one.path() == other)
+                } else if let Some(question) =
+                    Question::ALL.iter().find(|known| known.path() == other)
                 {
                     api.answer(*question, request).await
                 } else {

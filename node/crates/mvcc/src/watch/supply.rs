@@ -103,7 +103,7 @@ impl WatchHub {
             else {
                 return true;
             };
-            let is_ahead = watcher.supplied > hub.current;
+            let is_ahead = watcher.complete_through(hub.current) > hub.current;
             if waits && !is_ahead || watcher.next_revision(hub.current) >= compact_revision {
                 return false;
             }

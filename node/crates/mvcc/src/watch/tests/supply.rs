@@ -63,6 +63,16 @@ fn a_watcher_gets_each_event_once_from_whichever_store_has_it_first() {
 }
 
 #[test]
+fn a_watcher_that_resumes_at_this_store_waits_for_it_although_the_peer_has_compacted() {
+    let mut store = Fixture::new();
+    let (own, _) = stream(&store);
+    own.create_permitted(&request("a", "", 2), Permitted { revision: 9, version: 0 });
+    assert!(!own.supply_compacted(own.needs(0)[0].watch_id, 9, true));
+    store.put("a", "1");
+    assert_eq!(messages(&own).iter().map(|message| message.events.len()).sum::<usize>(), 1);
+}
+
+#[test]
 fn a_compaction_at_the_peer_first_cancels_only_a_watcher_that_is_ahead() {
     let mut store = Fixture::new();
     let (own, _) = stream(&store);
