@@ -195,7 +195,10 @@ mod tests {
             let is_test = target.starts_with("bench") || target.starts_with("test");
             // `test` has the tests of the first, and `kube-scenarios` is a part of the second.
             let is_covered = ["test-changed", "test-kube"].contains(&target);
-            assert!(!is_test || is_covered || used.contains(&target), "{target}");
+            // It does not fit into the time of the gate, so CONTRIBUTING.md has it as a step of its own.
+            let is_separate = target == "test-kubeadm"
+                && include_str!("../../CONTRIBUTING.md").contains("`make test-kubeadm`");
+            assert!(!is_test || is_covered || is_separate || used.contains(&target), "{target}");
         }
     }
 
