@@ -108,7 +108,7 @@ fn serves_while_its_disk_hangs(place: usize) {
     granted.expect("it has kept its place").expect("no panic").expect("no error");
     assert!(!second_waiter.is_finished());
 
-    // Whoever tests the member must not take it for healthy.
+    // A health check must not report the member as healthy.
     assert!(!sick.etcdctl().run(&["endpoint", "health", "--command-timeout=1s"]).status.success());
     assert_probe(sick, "/readyz", 503, "DiskHangs");
     assert_eq!(grpc_health(sick), ServingStatus::Serving);
