@@ -64,9 +64,10 @@ pub(crate) async fn execute(
     let context = scope.context;
     let plan = &current.plan;
     let Some(action) = &plan.action else {
-        // A dry run and a cluster that was handed over wait only for a change of their spec.
+        // A dry run, a halted rollout and a cluster that was handed over wait only for a user.
         let is_final = |reason: &WaitingOn| match reason {
             WaitingOn::AwaitingApproval { .. } => current.objects.awaits_source(),
+            WaitingOn::RolloutHalted { .. } | WaitingOn::NewerMember { .. } => true,
             reason => reason.is_note() || *reason == WaitingOn::HandedOver,
         };
         let idle = plan.waiting.iter().all(is_final) && plan.summary.operation.is_none();

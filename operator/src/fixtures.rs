@@ -27,6 +27,7 @@ use crate::cluster::responses::{MemberResponses, peer_url};
 use crate::context::{Context, Scope};
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::lease::Leadership;
+use crate::kubernetes::nodes::NodeCache;
 use crate::member_client::{MemberList, MemberStatus};
 use crate::plan::checked_plan;
 use crate::status::cluster::cluster_status;
@@ -152,7 +153,7 @@ pub(crate) fn settings() -> Settings {
 
 /// The caches stay empty.
 pub(crate) fn context(client: Client) -> Context {
-    let (caches, _) = Caches::watch(&client, None);
+    let (caches, _) = Caches::watch(&client, None, NodeCache::watch(&client).0);
     let http_state = Arc::default();
     Context::new(client, caches, settings(), Leadership::alone(), http_state, 1)
 }
@@ -198,6 +199,7 @@ impl Fixture {
                 claims: Some(Vec::new()),
                 budget: Some(None),
                 nodes: BTreeMap::new(),
+                zones: BTreeMap::new(),
                 warnings: BTreeMap::new(),
                 lacks_certificates: false,
                 migration: Default::default(),

@@ -6,6 +6,7 @@ pub(crate) mod changes;
 pub(crate) mod lease;
 pub(crate) mod managed_fields;
 pub(crate) mod namespaces;
+pub(crate) mod nodes;
 pub(crate) mod other_policies;
 pub(crate) mod ownership;
 pub(crate) mod pod_user;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anyhow::Context as _;
-use futures::FutureExt as _;
+use futures::{FutureExt as _, StreamExt as _};
 use kube::Client;
 use manifests::{HostTemplate, PodUser, Settings};
 
@@ -23,6 +23,7 @@ use crate::http::{self, HttpState};
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::lease::{self, Leadership};
 use crate::kubernetes::managed_fields;
+use crate::kubernetes::nodes::NodeCache;
 
 /// Runs the operator until `ended` returns the name of a signal.
 ///
@@ -62,11 +63,13 @@ pub async fn run(flags: Flags, ended: impl Future<Output = &'static str>) -> any
     // An operator that waits for the lease is ready.
     http_state.ready.store(flags.leader_elect, Ordering::Release);
     let ended = ended.map(|signal| tracing::info!(signal, "ending")).shared();
+    let (nodes, watch) = NodeCache::watch(&client);
+    tokio::spawn(watch.collect::<()>());
     let manage = |namespace| {
         let client = client.clone();
         let settings = settings.clone();
         let http_state = Arc::clone(&http_state);
-        manage(namespace, &flags, client, settings, http_state, ended.clone())
+        manage(namespace, &flags, client, settings, nodes.clone(), http_state, ended.clone())
     };
     if flags.namespaces.len() <= 1 {
         return manage(flags.namespaces.first().map(String::as_str)).await;
@@ -92,6 +95,7 @@ async fn manage(
     flags: &Flags,
     client: Client,
     settings: Settings,
+    nodes: NodeCache,
     http_state: Arc<HttpState>,
     ended: impl Future<Output = ()> + Clone,
 ) -> anyhow::Result<()> {
@@ -110,7 +114,7 @@ async fn manage(
     tracing::info!(namespace, "acquired the lease");
     let _leading = http_state.metrics.lead(namespace);
 
-    let (caches, triggers) = Caches::watch(&client, namespace);
+    let (caches, triggers) = Caches::watch(&client, namespace, nodes);
     let context = Context::new(
         client,
         caches,

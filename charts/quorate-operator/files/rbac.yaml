@@ -86,7 +86,7 @@ cluster:
   - apiGroups: [""]
     resources: ["persistentvolumes"]
     verbs: ["get"]
-  # check whether one of these nodes exists
+  # check whether one of these nodes exists or is cordoned, and read the zones of members
   - apiGroups: [""]
     resources: ["nodes"]
-    verbs: ["list"]
+    verbs: ["list", "watch"]

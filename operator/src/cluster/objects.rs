@@ -9,6 +9,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::{Resource, ResourceExt as _};
 
 use super::migration::MigrationObjects;
+use crate::kubernetes::nodes::Leaving;
 use crate::kubernetes::ownership::controller;
 use crate::kubernetes::unreadable::{self, Unreadable};
 
@@ -18,8 +19,10 @@ pub(crate) type Part<T> = Option<T>;
 /// Whether there are nodes on which a bound volume can be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Nodes {
-    /// at least one
+    /// at least one that stays
     Some,
+    /// the volume belongs to a node that is cordoned or being removed
+    Leaving(Leaving),
     /// there is none, and the volume belonged to one
     None,
     /// there is none at the moment; the volume belongs to this place, such as `zone b`
@@ -39,8 +42,10 @@ pub(crate) struct ClusterObjects {
     /// its PodDisruptionBudget
     pub budget: Part<Option<Arc<PodDisruptionBudget>>>,
     /// whether a node is left for a volume, by UID of the claim; only for claims of Pods that no
-    /// node takes
+    /// node takes, or whose node is leaving
     pub nodes: BTreeMap<String, Nodes>,
+    /// the zones of the members' nodes, by name of the node
+    pub zones: BTreeMap<String, String>,
     /// why Pods that are scheduled do not start, by UID of the Pod; only for Pods that take long
     pub warnings: BTreeMap<String, String>,
     /// the certificates for `spec.tls` are missing or invalid, so members without TLS continue so
@@ -106,6 +111,13 @@ impl ClusterObjects {
         self.pods.iter().flatten().find(|pod| pod.name_any() == name)
     }
 
+    /// The node on which a member runs or has run last.
+    pub(crate) fn node_of<'a>(&'a self, member: &'a QuorateMember) -> Option<&'a String> {
+        let pod = self.pod(member.metadata.name.as_ref()?);
+        let node = pod.and_then(|pod| pod.spec.as_ref()?.node_name.as_ref());
+        node.or_else(|| member.status.as_ref()?.node.as_ref())
+    }
+
     /// Whether the Pod belongs to a deleted member of the same name. The garbage collector deletes
     /// it.
     pub(crate) fn has_former_pod(&self, member: &QuorateMember) -> bool {
@@ -150,6 +162,7 @@ mod tests {
             claims: None,
             budget: None,
             nodes: BTreeMap::new(),
+            zones: BTreeMap::new(),
             warnings: BTreeMap::new(),
             lacks_certificates: false,
             migration: Default::default(),

@@ -64,6 +64,7 @@ pub(crate) fn recorded(status: &QuorateClusterStatus) -> Result<Recorded, Error>
         cluster_id,
         member_number_next: count(status.next_member),
         target,
+        current_revision: status.current_revision.clone(),
         operation: status.operation.as_ref().map(operation).transpose()?,
         operation_id_next: count(status.next_operation),
         replacements_ms: status
@@ -100,6 +101,7 @@ fn operation(stored: &crd::Operation) -> Result<Operation, Error> {
                 .ok_or_else(|| wrong("its reason is unknown"))?,
         },
         Kind::RollMember => OperationKind::RollMember { member: member()? },
+        Kind::RestartMember => OperationKind::RestartMember { member: member()? },
         Kind::GrowOffline => OperationKind::GrowOffline { member: member()? },
         Kind::Wake => OperationKind::Wake,
         Kind::RecoverQuorum => OperationKind::RecoverQuorum {
@@ -153,6 +155,10 @@ pub(crate) fn stored_operation(operation: &Operation) -> crd::Operation {
             to.kind = Kind::RollMember;
             to.member = Some(member.clone());
         }
+        OperationKind::RestartMember { member } => {
+            to.kind = Kind::RestartMember;
+            to.member = Some(member.clone());
+        }
         OperationKind::GrowOffline { member } => {
             to.kind = Kind::GrowOffline;
             to.member = Some(member.clone());
@@ -169,13 +175,15 @@ pub(crate) fn stored_operation(operation: &Operation) -> crd::Operation {
     stored_operation
 }
 
-const REPLACE_WORDS: [(Replace, &str); 12] = [
+const REPLACE_WORDS: [(Replace, &str); 14] = [
     (Replace::VolumeLost, "VolumeLost"),
     (Replace::NodeGone, "NodeGone"),
     (Replace::NodeSilent, "NodeSilent"),
     (Replace::NotPrepared, "NotPrepared"),
     (Replace::CrashLoop, "CrashLoop"),
     (Replace::StartHangs, "StartHangs"),
+    (Replace::DiskFails, "DiskFails"),
+    (Replace::NodeLeaves, "NodeLeaves"),
     (Replace::Corrupt, "Corrupt"),
     (Replace::Differs, "Differs"),
     (Replace::ClaimDeleted, "ClaimDeleted"),
@@ -275,6 +283,7 @@ mod tests {
             replace(Replace::Ephemeral),
             OperationKind::GrowOffline { member: name(0) },
             OperationKind::RollMember { member: name(0) },
+            OperationKind::RestartMember { member: name(0) },
             OperationKind::Wake,
             OperationKind::RecoverQuorum {
                 survivor: name(0),

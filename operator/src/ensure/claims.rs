@@ -197,6 +197,7 @@ mod tests {
             claims: None,
             budget: None,
             nodes: BTreeMap::new(),
+            zones: BTreeMap::new(),
             warnings: BTreeMap::new(),
             lacks_certificates: false,
             migration: Default::default(),

@@ -25,7 +25,7 @@ use crate::context::certificate_cache::read_interval;
 use crate::context::token_key_cache::TokenKeyCache;
 use crate::error::{Error, api_error, within};
 use crate::kubernetes::requests::merging;
-use crate::status::waiting::add_note;
+use crate::status::waiting::{add_note, in_namespace};
 
 /// Annotation on a Pod: `VERSION/RESTARTS`, of the Secret and of the member's container.
 const MARK: &str = "quorate.dev/token-key-version";
@@ -74,7 +74,13 @@ pub(crate) fn report_token_key(
     new: &mut QuorateClusterStatus,
 ) {
     if let Some(message) = scope.with_cache(|all| all.token_key.warning.clone()) {
+        let cluster = &current.objects.cluster;
+        // Without the key, no member would start again.
+        let has_key = scope.with_cache(|all| all.token_key.version.is_some());
+        let verb = if has_key { "quorate restart" } else { "edit quoratecluster" };
+        let command = format!("kubectl {verb} {}", cluster.name_any());
         let note = Waiting {
+            command: Some(in_namespace(&command, cluster)),
             reason: Reason::TokenKeyChanged.as_str().to_owned(),
             member: None,
             message,

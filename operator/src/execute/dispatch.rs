@@ -1,7 +1,7 @@
 //! The requests of each kind of action.
 
 use api::etcdserverpb as pb;
-use crd::{CLUSTER_FINALIZER, QuorateMember};
+use crd::{CLUSTER_FINALIZER, LEAD_ANNOTATION, QuorateMember, STOP_ACCEPTED, STOP_ANNOTATION};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 use planner::{Action, AlarmKind, PodPhase, Role};
@@ -10,7 +10,7 @@ use serde_json::json;
 use super::act::{Act, Clients, Done};
 use super::client_service::leave_service;
 use super::error::Error;
-use super::member_objects::{delete_member, ensure_member_object};
+use super::member_objects::{annotate_member, delete_member, ensure_member_object};
 use super::migration;
 use super::pods::{ensure_pod, name_of};
 use crate::cluster::reconciliation::Reconciliation;
@@ -77,6 +77,12 @@ pub(crate) async fn dispatch(
             act.patch::<PersistentVolumeClaim>(&manifests::volume_claim_name(name), &patch).await
         }
         Action::DeleteMemberObject { name, uid } => delete_member(act, name, uid).await,
+        Action::AcceptStop { name } => {
+            annotate_member(act, name, STOP_ANNOTATION, Some(STOP_ACCEPTED)).await
+        }
+        Action::ClearLeadRequest { name } => {
+            annotate_member(act, name, LEAD_ANNOTATION, None).await
+        }
         Action::MemberAddLearner { peer_url, expected, .. } => {
             let url = act.leader_url()?;
             act.member_result(clients.members.add_learner(&url, peer_url, expected).await)

@@ -2,6 +2,7 @@
 
 use crd::{MEMBER_FINALIZER, QuorateMember};
 use kube::ResourceExt as _;
+use serde_json::json;
 
 use super::act::{Act, Done};
 use super::error::Error;
@@ -41,6 +42,22 @@ pub(super) async fn ensure_member_object(
             }
         }
     }
+}
+
+/// Sets or removes an annotation, unless a user has changed the object since it was read.
+pub(super) async fn annotate_member(
+    act: &Act<'_>,
+    name: &str,
+    annotation: &str,
+    value: Option<&str>,
+) -> Result<Done, Error> {
+    let member = act.member(name)?;
+    let patch = json!({"metadata": {
+        "uid": member.uid(),
+        "resourceVersion": member.resource_version(),
+        "annotations": {annotation: value},
+    }});
+    act.patch::<QuorateMember>(name, &patch).await
 }
 
 /// The deletion comes before the removal of the finalizer, so that an operator that is killed

@@ -4,7 +4,7 @@ use crd::{MemberIdText, QuorateMember};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use kube::api::PostParams;
-use manifests::{Begin, Settings};
+use manifests::{Begin, NODE_TOPOLOGY, Settings, ZONE_TOPOLOGY};
 use planner::{Role, Start};
 
 use super::act::{Act, Done};
@@ -14,6 +14,7 @@ use crate::cluster::responses::peer_url;
 use crate::kubernetes::pod_user::settings_in;
 use crate::kubernetes::requests::MANAGER;
 use crate::observe::default_image::record;
+use crate::observe::desired::policy;
 
 /// The UID of an owner that does not exist yet. Only a dry run has it, so no garbage collector sees it.
 const NO_UID: &str = "00000000-0000-0000-0000-000000000000";
@@ -29,7 +30,7 @@ pub(super) async fn ensure_pod(
     let cluster = &act.objects.cluster;
     let begin = match start {
         Start::New => Begin::New,
-        Start::Existing => joins(act, name, membership),
+        Start::Existing | Start::Reserve => joins(act, name, membership),
         Start::Recover => {
             let id = |text: &Option<MemberIdText>| text.clone();
             let member_id = member.status.as_ref().and_then(|status| id(&status.member_id));
@@ -57,6 +58,17 @@ pub(super) async fn ensure_pod(
         let found = restore::find(act.clients.client, cluster, from).await;
         let found = found.map_err(|why| Error::Restore { act: act.action.to_string(), why })?;
         manifests::backup::add_restore(&mut pod, cluster, from, &found, &settings);
+    }
+    let placement = planner::placement(act.observed, &policy(cluster), name);
+    for (topology, limit) in
+        [(NODE_TOPOLOGY, placement.per_node), (ZONE_TOPOLOGY, placement.per_zone)]
+    {
+        if let Some(members_max) = limit {
+            manifests::limit_members(&mut pod, cluster, topology, members_max);
+        }
+    }
+    if start == Start::Reserve {
+        manifests::make_reservation(&mut pod);
     }
     record(&mut pod, &settings);
     act.create(&pod).await

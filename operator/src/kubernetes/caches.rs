@@ -20,6 +20,7 @@ use manifests::CLUSTER_LABEL;
 use super::by_cluster::{ByCluster, ClusterOf};
 use super::changes::{Triggers, cached};
 use super::namespaces::Terminating;
+use super::nodes::NodeCache;
 use super::other_policies::OtherPolicies;
 use super::unreadable::watch;
 use crate::flags::NAMESPACE_LEASE;
@@ -33,6 +34,8 @@ pub(crate) struct Caches {
     pub members: ByCluster<QuorateMember>,
     pub terminating: Terminating,
     pub other_policies: OtherPolicies,
+    /// shared by the caches of all namespaces
+    pub nodes: NodeCache,
     /// with the cluster label; of their specs only the node
     pub pods: ByCluster<Pod>,
     /// with the cluster label
@@ -47,7 +50,11 @@ pub(crate) struct Caches {
 
 impl Caches {
     /// Starts the watches. The caches fill while the triggers are read.
-    pub(crate) fn watch(client: &Client, namespace: Option<&str>) -> (Self, Triggers) {
+    pub(crate) fn watch(
+        client: &Client,
+        namespace: Option<&str>,
+        nodes: NodeCache,
+    ) -> (Self, Triggers) {
         let mut triggers = Triggers::new();
         let ours = watcher::Config::default().labels(CLUSTER_LABEL);
         let clusters = follow(
@@ -74,6 +81,7 @@ impl Caches {
                 clusters.clone(),
                 &mut triggers,
             ),
+            nodes,
             clusters,
             members,
             pods: follow(

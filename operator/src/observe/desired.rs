@@ -1,8 +1,8 @@
 //! What a cluster's spec and annotations ask of the planner.
 
-use crd::{QuorateCluster, RECOVER_FROM_ANNOTATION, Transport};
+use crd::{APPROVE_ANNOTATION, QuorateCluster, RECOVER_FROM_ANNOTATION, Spread, Transport};
 use kube::ResourceExt as _;
-use planner::{ClusterId, DesiredState, RecoverOrder};
+use planner::{ClusterId, DesiredState, Domain, RecoverOrder};
 
 use crate::cluster::objects::ClusterObjects;
 use crate::cluster::{records, volume_size};
@@ -21,6 +21,17 @@ pub(super) fn desired_state(
         replicas: u32::try_from(spec.replicas).unwrap_or_default(),
         version: records::version("spec.version", &spec.version)?,
         revision: manifests::revision(&manifests::template(cluster, transport)),
+        halts_after_first: spec.rollout.as_ref().is_some_and(|rollout| rollout.halt_after_first),
+        approved_revision: cluster
+            .annotations()
+            .get(APPROVE_ANNOTATION)
+            .map(|revision| revision.trim().to_owned()),
+        spread: spec.placement.as_ref().and_then(|placement| placement.spread).map(|spread| {
+            match spread {
+                Spread::Nodes => Domain::Node,
+                Spread::Zones => Domain::Zone,
+            }
+        }),
         paused: spec.paused,
         deletion_requested: cluster.metadata.deletion_timestamp.is_some(),
         orphans: objects.is_orphaning(),
@@ -66,9 +77,13 @@ pub(crate) fn policy(cluster: &QuorateCluster) -> planner::Policy {
     // Without a volume claim, its eviction would lose all data.
     let may_evict = is_single && !spec.storage.kind.is_ephemeral();
     let evictions = spec.pod_disruption_budget.without_tolerance;
+    let calm_ms = u64::try_from(membership.min_healthy_seconds).unwrap_or_default() * 1000;
     planner::Policy {
         allow_even_replicas: membership.allow_even_replicas,
-        min_healthy_ms: u64::try_from(membership.min_healthy_seconds).unwrap_or_default() * 1000,
+        // A longer time would report healthy voters as unhealthy, and hold up the repair of others.
+        min_healthy_ms: calm_ms.min(defaults.min_healthy_ms),
+        calm_ms,
+        remove_first: membership.remove_first,
         // The API server's validation accepts no other values.
         operation_timeout_ms: membership
             .operation_timeout

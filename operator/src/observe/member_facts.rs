@@ -1,20 +1,28 @@
 //! The planner's facts about one member: its object, its Pod, its volume and its response.
 
-use crd::{OperationKind, QuorateMember};
+use crd::{
+    LEAD_ANNOTATION, OperationKind, QuorateMember, STOP_ACCEPTED, STOP_ANNOTATION, is_request,
+};
 use health::{Cause, Finding};
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use manifests::HostTemplate;
+use manifests::{
+    CLUSTER_RESTART_ANNOTATION, HostTemplate, MEMBER_RESTART_ANNOTATION, awaits_restart,
+};
 use planner::{
-    Answer, ClusterId, MemberId, MemberObject, PodPhase, Probe, Role, Version, VolumeFacts,
+    Answer, ClusterId, LeavingNode, MemberId, MemberObject, Place, PodPhase, Probe, RestartOf,
+    Role, Stop, Version, VolumeFacts,
 };
 
 use super::pod_facts::{pod_facts, running_version};
 use super::volume_facts::{Claim, volume_facts};
+use crate::clock::ms;
 use crate::cluster::memory::{Memory, Times};
-use crate::cluster::objects::ClusterObjects;
+use crate::cluster::objects::{ClusterObjects, Nodes};
 use crate::cluster::responses::{MemberResponses, cluster_id, member_id, peer_url};
 use crate::cluster::tls_switch::with_scheme;
 use crate::cluster::volume_size;
+use crate::kubernetes::nodes::Leaving;
 use crate::member_client::MemberStatus;
 
 /// Characters of one finding. A tenant chooses the image, and with it the text.
@@ -38,6 +46,7 @@ pub(super) fn member_object(
         (Some(_), Some(pod)) => {
             let warning = pod.uid().and_then(|uid| objects.warnings.get(&uid));
             let mut facts = pod_facts(pod, warning, now_ms);
+            facts.restart = requested_restart(objects, member, pod);
             if objects.has_former_pod(member) {
                 facts.phase = PodPhase::Terminating;
             }
@@ -98,6 +107,18 @@ pub(super) fn member_object(
         data_intact: status.is_some_and(|status| status.data_intact)
             && !objects.has_recreated_claim(member),
         data_differs: status.is_some_and(|status| status.data_differs),
+        failed_since_ms: status.and_then(|status| status.failed_since.as_ref()).map(ms),
+        place: place(objects, member),
+        leaving_node: leaving_node(objects, member, now_ms),
+        stop: match member.annotations().get(STOP_ANNOTATION) {
+            Some(value) if value == STOP_ACCEPTED => Stop::Accepted,
+            Some(value) if is_request(value) => Stop::Requested,
+            _ => Stop::No,
+        },
+        lead_requested: member
+            .annotations()
+            .get(LEAD_ANNOTATION)
+            .is_some_and(|value| is_request(value)),
         probe: probe(
             responses.by_member.get(&name),
             memory.times.get(&name).copied().unwrap_or_default(),
@@ -108,6 +129,48 @@ pub(super) fn member_object(
         volume,
         name,
     })
+}
+
+fn requested_restart(
+    objects: &ClusterObjects,
+    member: &QuorateMember,
+    pod: &Pod,
+) -> Option<RestartOf> {
+    if awaits_restart(member.annotations(), pod.annotations(), MEMBER_RESTART_ANNOTATION) {
+        return Some(RestartOf::Member);
+    }
+    awaits_restart(objects.cluster.annotations(), pod.annotations(), CLUSTER_RESTART_ANNOTATION)
+        .then_some(RestartOf::Cluster)
+}
+
+/// The zone in the status stays while the cache lacks the node, as after its deletion.
+fn place(objects: &ClusterObjects, member: &QuorateMember) -> Place {
+    let node = objects.node_of(member);
+    let status = member.status.as_ref().filter(|status| status.node.as_ref() == node);
+    let zone = node.and_then(|node| objects.zones.get(node));
+    Place { node: node.cloned(), zone: zone.or_else(|| status?.zone.as_ref()).cloned() }
+}
+
+/// The time is kept in the member's status, so neither a failed read nor a restart of the operator
+/// starts it again. A Node that is gone counts only if it was seen leaving: otherwise it has failed.
+fn leaving_node(
+    objects: &ClusterObjects,
+    member: &QuorateMember,
+    now_ms: u64,
+) -> Option<LeavingNode> {
+    let known_ms =
+        member.status.as_ref().and_then(|status| status.node_leaving_since.as_ref()).map(ms);
+    let nodes = match (&objects.claims, objects.claim(&member.name_any())) {
+        (None, _) => &Nodes::Unread,
+        (Some(_), claim) => objects.nodes.get(claim?.metadata.uid.as_ref()?)?,
+    };
+    let (since_ms, is_removed) = match nodes {
+        Nodes::Leaving(why) => (known_ms.unwrap_or(now_ms), *why == Leaving::Removed),
+        Nodes::None => (known_ms?, true),
+        Nodes::Unread => (known_ms?, false),
+        Nodes::Some | Nodes::NoneNow(_) => return None,
+    };
+    Some(LeavingNode { since_ms, is_removed })
 }
 
 pub(super) fn probe(

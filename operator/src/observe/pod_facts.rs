@@ -33,8 +33,10 @@ pub(crate) fn pod_facts(pod: &Pod, warning: Option<&String>, now_ms: u64) -> Pod
         start: match annotation(manifests::START_ANNOTATION).as_deref() {
             Some("new") => Start::New,
             Some("recover") => Start::Recover,
+            Some("reserve") => Start::Reserve,
             _ => Start::Existing,
         },
+        restart: None,
         membership: annotation(manifests::MEMBERSHIP_ANNOTATION),
         labelled: pod.labels().contains_key(manifests::CLUSTER_LABEL)
             && pod.labels().get(manifests::MEMBER_LABEL) == pod.metadata.name.as_ref(),

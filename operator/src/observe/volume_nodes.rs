@@ -2,11 +2,11 @@
 //! a zone's disk cannot be used when the zone has no node.
 //!
 //! ```text
-//! Pod is unschedulable, its claim is bound ─▶ node affinity of the volume ─▶ does any node match?
+//! Pod is unschedulable, or its node is leaving ─▶ node affinity of the volume ─▶ does any node match, and stay?
 //! ```
 //!
-//! Nodes and volumes are not watched: they change often and rarely matter here. They are read when
-//! a Pod is unschedulable, with a selector and a limit of one node.
+//! The cache of the nodes only shows for which members that is in question. Their volumes and nodes
+//! are then read from the API server, with a selector.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -20,19 +20,27 @@ use kube::{Api, Client, ResourceExt as _};
 use crate::cluster::objects::{ClusterObjects, Nodes};
 use crate::cluster::responses::MemberResponses;
 use crate::context::Scope;
+use crate::kubernetes::nodes::{Leaving, NodeCache, leaving};
 use crate::kubernetes::requests::answer;
 
-/// Reads whether nodes are left for the volumes of unschedulable Pods. A cached result may be
-/// at most `age_max` old.
+/// A volume that this many nodes can use does not belong to one of them.
+const NODES_READ_MAX: u32 = 4;
+
+/// Reads the zones of the members, and whether nodes are left for the volumes that are in question.
+/// A cached result may be at most `age_max` old.
 pub(crate) async fn read_volume_nodes(
     scope: &Scope<'_>,
     objects: &mut ClusterObjects,
     responses: &MemberResponses,
     age_max: Duration,
 ) {
+    let cache = &scope.context.caches.nodes;
+    let nodes_in_use = objects.members.iter().filter_map(|member| objects.node_of(member));
+    objects.zones =
+        nodes_in_use.filter_map(|node| Some((node.clone(), cache.get(node)?.0?))).collect();
     let old = scope.with_cache(|cache| std::mem::take(&mut cache.nodes));
     let mut new = HashMap::new();
-    for claim in in_question(objects, responses) {
+    for claim in in_question(objects, responses, cache) {
         let uid = claim.uid().unwrap_or_default();
         let answer = match old.get(&uid) {
             Some(known) if known.1.elapsed() < age_max => known.clone(),
@@ -44,17 +52,21 @@ pub(crate) async fn read_volume_nodes(
     scope.with_cache(|cache| cache.nodes = new);
 }
 
-/// Bound claims of members that do not respond and whose Pods are unschedulable.
+/// Bound claims of members that do not respond and whose Pods are unschedulable, and of those
+/// whose node is leaving, or was when it was last read.
 fn in_question<'a>(
     objects: &'a ClusterObjects,
     responses: &'a MemberResponses,
+    nodes: &'a NodeCache,
 ) -> impl Iterator<Item = &'a PersistentVolumeClaim> {
     objects.members.iter().filter_map(|member| {
         let name = member.name_any();
         let claim = objects.claim(&name)?;
-        let asked_for = !responses.by_member.contains_key(&name)
-            && objects.pod(&name).is_some_and(|pod| finds_no_node(pod))
-            && volume_name(claim).is_some();
+        let is_pending = !responses.by_member.contains_key(&name)
+            && objects.pod(&name).is_some_and(|pod| finds_no_node(pod));
+        let was_leaving = member.status.iter().any(|status| status.node_leaving_since.is_some());
+        let is_leaving = objects.node_of(member).and_then(|node| nodes.get(node)?.1).is_some();
+        let asked_for = (is_pending || was_leaving || is_leaving) && volume_name(claim).is_some();
         asked_for.then_some(claim.as_ref())
     })
 }
@@ -103,14 +115,28 @@ async fn look(client: &Client, claim: &PersistentVolumeClaim) -> Result<Nodes, k
         return Ok(Nodes::Some);
     };
     let nodes: Api<Node> = Api::all(client.clone());
+    let mut weakest: Option<Leaving> = None;
     for term in &required.node_selector_terms {
         let Some((labels, fields)) = selectors(term) else {
             continue;
         };
-        let first_match = ListParams::default().labels(&labels).fields(&fields).limit(1);
-        if !nodes.list_metadata(&first_match).await?.items.is_empty() {
-            return Ok(Nodes::Some);
+        let matching = ListParams::default().labels(&labels).fields(&fields);
+        // The volume of a zone follows its Pod to a new node.
+        if outlives_nodes(term) {
+            if !nodes.list_metadata(&matching.limit(1)).await?.items.is_empty() {
+                return Ok(Nodes::Some);
+            }
+            continue;
         }
+        let found = nodes.list(&matching.limit(NODES_READ_MAX)).await?.items;
+        let reasons: Option<Vec<Leaving>> = found.iter().map(leaving).collect();
+        match reasons.filter(|_| found.len() < NODES_READ_MAX as usize) {
+            Some(reasons) => weakest = reasons.into_iter().chain(weakest).min(),
+            None => return Ok(Nodes::Some),
+        }
+    }
+    if let Some(leaving) = weakest {
+        return Ok(Nodes::Leaving(leaving));
     }
     let terms = required.node_selector_terms.iter();
     let places: Vec<String> = terms.filter(|term| outlives_nodes(term)).map(place).collect();

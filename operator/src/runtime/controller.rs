@@ -140,11 +140,12 @@ mod tests {
     use crate::intervals::BACKOFF_MIN;
     use crate::kubernetes::caches::Caches;
     use crate::kubernetes::lease::Leadership;
+    use crate::kubernetes::nodes::NodeCache;
 
     #[tokio::test]
     async fn no_cluster_is_reconciled_before_the_caches_are_filled() {
         let (client, requests) = api_server(|_| None);
-        let (caches, _watches) = Caches::watch(&client, None);
+        let (caches, _watches) = Caches::watch(&client, None, NodeCache::watch(&client).0);
         let mut context = context(client);
         context.caches = caches;
         let next = start(Fixture::settled().objects.cluster, Arc::new(context)).await;

@@ -44,6 +44,7 @@ pub(crate) fn cluster_status(
             .filter(|member| member.healthy && member.role == Some(planner::Role::Voter))
             .count(),
     );
+    new.current_revision.clone_from(&summary.current_revision);
     new.version = lowest_version(observed);
     let since = |same: bool, old: Option<&crd::Time>| {
         Some(old.filter(|_| same).cloned().unwrap_or_else(|| time(observed.now_ms)))
@@ -56,6 +57,7 @@ pub(crate) fn cluster_status(
             healthy_voters: count(quorum.healthy),
             needed,
             tolerance: count(quorum.tolerance),
+            zone_tolerance: quorum.zone_tolerance.map(count),
             since: old.quorum.as_ref().and_then(|old| old.since.clone()),
         };
         let same = old.quorum.as_ref() == Some(&numbers);
@@ -77,7 +79,7 @@ pub(crate) fn cluster_status(
         .collect();
     new.migration = migration_status(current, refused);
     let failing = |member: &str| failing_since(observed, member);
-    new.waiting = waiting(Some((plan, observed)), refused, &old, failing, observed.now_ms);
+    new.waiting = waiting(Some((plan, observed)), refused, cluster, failing, observed.now_ms);
     let blocked = refused.map(|refusal| (REFUSED, refusal.message.clone())).or_else(|| {
         let wait = plan.waiting.iter().find(|wait| wait.is_blocked())?;
         Some((wait.reason(), wait.message(observed)))
@@ -129,7 +131,7 @@ pub(crate) fn stopped(
     let mut new = old.clone();
     let generation = cluster.metadata.generation;
     new.observed_generation = generation;
-    new.waiting = waiting(None, Some(refused), &old, |_| None, now_ms);
+    new.waiting = waiting(None, Some(refused), cluster, |_| None, now_ms);
     new.blocked = new.waiting.first().map(|wait| Blocked {
         reason: wait.reason.clone(),
         message: wait.message.clone(),

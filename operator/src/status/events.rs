@@ -1,18 +1,16 @@
 //! The Events of a cluster.
 //!
 //! An Event is published for each new reason in the status, so it is published once, also when the
-//! operator is restarted in between.
-
-use std::collections::BTreeSet;
+//! operator is restarted in between. It is a Warning if the reason has a command, and a reason that
+//! gets one later is published again.
 
 use crd::{ConditionType, QuorateClusterStatus, Waiting};
 use health::Cause;
 use kube::Resource as _;
 use kube::runtime::events::{Event, EventType};
-use planner::{Plan, WaitingOn};
+use planner::Plan;
 
 use super::clients::clients_event;
-use super::waiting::REFUSED;
 use crate::cluster::objects::ClusterObjects;
 use crate::context::Scope;
 use crate::error::{api_error, within};
@@ -32,25 +30,14 @@ pub(crate) fn new_events(
     new: &QuorateClusterStatus,
     plan: Option<&Plan>,
 ) -> Vec<ClusterEvent> {
-    let serious: BTreeSet<&str> = plan
-        .iter()
-        .flat_map(|plan| &plan.waiting)
-        .filter(|wait| wait.warns())
-        .map(WaitingOn::reason)
-        .chain([REFUSED, crd::Reason::TokenKeyChanged.as_str()])
-        .collect();
     let mut events: Vec<ClusterEvent> = new
         .waiting
         .iter()
         .filter(|wait| !old.waiting.iter().any(|known| repeats(known, wait)))
         .map(|wait| ClusterEvent {
-            kind: if serious.contains(wait.reason.as_str()) {
-                EventType::Warning
-            } else {
-                EventType::Normal
-            },
+            kind: if wait.command.is_some() { EventType::Warning } else { EventType::Normal },
             reason: wait.reason.clone(),
-            note: wait.message.clone(),
+            note: note(wait),
             action: "Wait".to_owned(),
         })
         .collect();
@@ -68,10 +55,8 @@ pub(crate) fn new_events(
     }
     let cancelled = plan.and_then(|plan| plan.summary.cancelled.as_ref());
     if let (Some(operation), Some(how)) = (&old.operation, cancelled) {
-        // A user has requested the recovery.
-        let recovers = operation.kind == crd::OperationKind::RecoverQuorum;
         events.push(ClusterEvent {
-            kind: if recovers { EventType::Warning } else { EventType::Normal },
+            kind: EventType::Normal,
             reason: format!("{:?}", operation.kind),
             note: format!("operation {}: {how}", operation.id),
             action: "End".to_owned(),
@@ -105,13 +90,28 @@ pub(crate) fn new_events(
     events
 }
 
-/// Whether `new` has the reason and the member of `old`, and quotes no further cause of a verdict.
+/// The message, and the command unless the message has one. The recorder cuts a long note at its end.
+fn note(wait: &Waiting) -> String {
+    match &wait.command {
+        Some(command) if !wait.message.contains('`') => {
+            format!("{}; run `{command}`", wait.message)
+        }
+        _ => wait.message.clone(),
+    }
+}
+
+/// Whether `new` has the reason and the member of `old`, needs a person only if that did, and quotes no
+/// further cause of a verdict.
 fn repeats(old: &Waiting, new: &Waiting) -> bool {
     let is_further = |cause: &Cause| {
         let quoted = format!(" {}: ", cause.name());
         new.message.contains(&quoted) && !old.message.contains(&quoted)
     };
-    old.reason == new.reason && old.member == new.member && !Cause::ALL.iter().any(is_further)
+    let escalates = new.command.is_some() && old.command.is_none();
+    old.reason == new.reason
+        && old.member == new.member
+        && !escalates
+        && !Cause::ALL.iter().any(is_further)
 }
 
 /// An Event that cannot be stored stops nothing.
@@ -138,7 +138,7 @@ fn authority_event(old: &QuorateClusterStatus, new: &QuorateClusterStatus) -> Op
     let known = old.tls.as_ref().map(|old| &old.restart_clients_by);
     let is_new = new.restart_clients_by.is_some() && known != Some(&new.restart_clients_by);
     is_new.then(|| ClusterEvent {
-        kind: EventType::Normal,
+        kind: EventType::Warning,
         reason: "AuthorityChanged".to_owned(),
         note: new.message.clone(),
         action: "Reconcile".to_owned(),
@@ -155,7 +155,7 @@ mod tests {
     use crate::status::cluster::cluster_status;
 
     #[test]
-    fn each_new_cause_of_a_member_is_one_warning_without_control_characters() {
+    fn each_new_cause_of_a_member_is_one_event_without_control_characters() {
         let mut old = QuorateClusterStatus::default();
         let mut notes = |cause, text: &str| {
             let mut fixture = Fixture::settled_with(3);
@@ -166,7 +166,7 @@ mod tests {
             let new = cluster_status(&current, None, &HostTemplate::default());
             let mut events = new_events(&old, &new, Some(&current.plan));
             old = new;
-            events.retain(|event| event.kind == EventType::Warning);
+            events.retain(|event| event.reason == "DiskFailing");
             events.iter().map(|event| event.note.clone()).collect::<Vec<_>>().join("|")
         };
         let first = notes(Cause::DiskSlow, "for\x1b2 s");

@@ -9,6 +9,7 @@ use manifests::HostTemplate;
 use planner::{Observed, Probe};
 
 use super::messages::{bounded, without_numbers};
+use super::waiting::in_namespace;
 use crate::clock::{ms, time};
 use crate::cluster::memory::Memory;
 use crate::cluster::reconciliation::Reconciliation;
@@ -41,6 +42,7 @@ pub(crate) fn member_status(
         new.lag = summary.lag.map(coarse);
         new.data_intact = summary.data_intact;
         new.data_differs = summary.data_differs;
+        new.failed_since = kept(&old.failed_since, summary.failed_since_ms);
         new.waiting = summary.waiting.first().map(|wait| {
             let same = old.waiting.as_ref().filter(|old| old.reason == wait.reason());
             let message = bounded(wait.message(observed));
@@ -50,6 +52,7 @@ pub(crate) fn member_status(
             Waiting {
                 reason: wait.reason().to_owned(),
                 member: None,
+                command: plan.command(wait).map(|command| in_namespace(command, &objects.cluster)),
                 message: known.map_or(message, |old| old.message.clone()),
                 since: same
                     .and_then(|old| old.since.clone())
@@ -59,6 +62,10 @@ pub(crate) fn member_status(
     }
     if let Some(object) = object {
         new.health = health(&object.probe);
+        new.node.clone_from(&object.place.node);
+        new.zone.clone_from(&object.place.zone);
+        let leaving_ms = object.leaving_node.map(|node| node.since_ms);
+        new.node_leaving_since = kept(&old.node_leaving_since, leaving_ms);
         // The last known version stays, since it decides whether a downgrade is allowed.
         if let planner::Probe::Answered(answer) = &object.probe
             && let Some(version) = answer.version
@@ -85,10 +92,6 @@ pub(crate) fn member_status(
             new.volume_name = claim.spec.as_ref().and_then(|spec| spec.volume_name.clone());
         }
     }
-    let kept = |old: &Option<crd::Time>, now: Option<u64>| match (old, now) {
-        (Some(old), Some(now)) if ms(old) / 1000 == now / 1000 => Some(old.clone()),
-        (_, now) => now.map(time),
-    };
     new.good_since = kept(&old.good_since, times.good_ms);
     new.bad_since = kept(&old.bad_since, times.bad_ms);
     new.silent_since = kept(&old.silent_since, times.silent_ms);
@@ -151,6 +154,14 @@ pub(super) fn member_summary(
         new.since = Some(time(observed.now_ms));
     }
     new
+}
+
+/// The old time if it is the same second, as the API server stores times.
+fn kept(old: &Option<crd::Time>, now_ms: Option<u64>) -> Option<crd::Time> {
+    match (old, now_ms) {
+        (Some(old), Some(now_ms)) if ms(old) / 1000 == now_ms / 1000 => Some(old.clone()),
+        (_, now_ms) => now_ms.map(time),
+    }
 }
 
 /// The first cause with its next step. Without the numbers of the error, it does not change with

@@ -1,6 +1,7 @@
 //! `status.waiting`: the reasons of the plan, and an error outside of it.
 
-use crd::{QuorateClusterStatus, Waiting};
+use crd::{QuorateCluster, QuorateClusterStatus, Waiting};
+use kube::ResourceExt as _;
 use planner::{Observed, Plan};
 
 use super::messages::bounded;
@@ -55,31 +56,48 @@ impl Refused {
 pub(super) fn waiting(
     plan: Option<(&Plan, &Observed)>,
     refused: Option<&Refused>,
-    old: &QuorateClusterStatus,
+    cluster: &QuorateCluster,
     failing: impl Fn(&str) -> Option<u64>,
     now_ms: u64,
 ) -> Vec<Waiting> {
     let planned = plan.iter().flat_map(|(plan, observed)| {
         let reasons = plan.waiting.iter();
-        reasons.map(|wait| (wait.reason(), wait.about(), wait.message(observed)))
+        reasons
+            .map(|wait| (wait.reason(), wait.about(), wait.message(observed), plan.command(wait)))
     });
-    let all = planned.chain(refused.map(|refusal| (REFUSED, None, refusal.message.clone())));
+    let describe =
+        refused.map(|_| format!("kubectl describe quoratecluster {}", cluster.name_any()));
+    let refused =
+        refused.map(|refusal| (REFUSED, None, refusal.message.clone(), describe.as_deref()));
+    let all = planned.chain(refused);
+    let old = cluster.status.as_ref().map_or(&[][..], |status| &status.waiting);
     let mut waiting: Vec<Waiting> = Vec::new();
-    for (reason, member, message) in all {
+    for (reason, member, message, command) in all {
         let is_it = |wait: &&Waiting| wait.reason == reason && wait.member == member;
         if waiting.len() == WAITING_MAX || waiting.iter().any(|wait| is_it(&wait)) {
             continue;
         }
-        let same = || old.waiting.iter().find(is_it)?.since.clone();
+        let same = || old.iter().find(is_it)?.since.clone();
         let since = member.as_deref().and_then(&failing).map(time).or_else(same);
         waiting.push(Waiting {
             reason: reason.to_owned(),
             member,
             message: bounded(message),
+            command: command.map(|command| in_namespace(command, cluster)),
             since: since.or_else(|| Some(time(now_ms))),
         });
     }
     waiting
+}
+
+/// The command as it works from any context of kubectl.
+pub(crate) fn in_namespace(command: &str, cluster: &QuorateCluster) -> String {
+    match &cluster.metadata.namespace {
+        Some(namespace) if command.starts_with("kubectl ") => {
+            bounded(format!("{command} --namespace={namespace}"))
+        }
+        _ => bounded(command.to_owned()),
+    }
 }
 
 /// Adds a reason that is not from the plan, and for which nothing waits. It keeps its time.
@@ -128,7 +146,9 @@ mod tests {
         let plan = Plan {
             action: None,
             waiting: vec![unknown(1), unknown(2), starting],
+            commands: [1, 2].map(|id| (unknown(id), format!("etcdctl member remove {id}"))).into(),
             summary: planner::Summary {
+                current_revision: None,
                 phase: planner::Phase::Working,
                 quorum: None,
                 members: Vec::new(),
@@ -142,7 +162,13 @@ mod tests {
         let observed = Fixture::new().observed(0);
         let old = QuorateClusterStatus::default();
         let new = QuorateClusterStatus {
-            waiting: waiting(Some((&plan, &observed)), Some(&refused), &old, |_| None, 0),
+            waiting: waiting(
+                Some((&plan, &observed)),
+                Some(&refused),
+                &Fixture::new().objects.cluster,
+                |_| None,
+                0,
+            ),
             ..QuorateClusterStatus::default()
         };
         let events: Vec<_> = new_events(&old, &new, Some(&plan))

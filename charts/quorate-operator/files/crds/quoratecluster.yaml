@@ -45,6 +45,10 @@ spec:
       jsonPath: .status.operation.type
       name: Operation
       type: string
+    - description: Number of zones that may fail now without losing the quorum
+      jsonPath: .status.quorum.zoneTolerance
+      name: May lose zones
+      type: integer
     - description: Reason why the next step is refused
       jsonPath: .status.blocked.reason
       name: Blocked
@@ -529,14 +533,14 @@ spec:
                       rule: self.matches(r'^[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$')
                   maxReplacementsPerHour:
                     default: 1
-                    description: Maximum number of failed members that are replaced per hour.
+                    description: Maximum number of failed members that are replaced per hour. Members that leave a cordoned node do not count.
                     format: int32
                     maximum: 60.0
                     minimum: 0.0
                     type: integer
                   minHealthySeconds:
                     default: 10
-                    description: Seconds for which all voters must have been healthy before the operator restarts or removes a healthy one.
+                    description: Seconds for which all voters must have been healthy before the operator restarts or removes a healthy one. A member counts as healthy after this time, or after 10 seconds if that is less.
                     format: int32
                     maximum: 3600.0
                     minimum: 0.0
@@ -550,9 +554,12 @@ spec:
                     - message: membership.operationTimeout must be whole numbers with the units ms, s, m, h, d or w, such as 10m or 1d
                       reason: FieldValueInvalid
                       rule: self.matches(r'^([0-9]{1,9}(ms|s|m|h|d|w))+$')
+                  removeFirst:
+                    description: If true and no node accepts the successor of a member, the operator removes the member first, provided that the other voters are healthy and at least two. The cluster then tolerates one failure less until the successor has joined.
+                    type: boolean
                   replaceFailedAfter:
                     default: 10m
-                    description: Time after which a failed member is replaced, such as 10m. 0s disables automatic replacement.
+                    description: Time after which a member is replaced if it has failed, or if the only node that can use its volume is cordoned, such as 10m. 0s disables automatic replacement.
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
@@ -1189,6 +1196,17 @@ spec:
                     - message: peerService.labels must not begin with quorate.dev/ or app.kubernetes.io/, which are reserved for the operator
                       reason: FieldValueForbidden
                       rule: self.all(key, size(key) <= 317 && !key.startsWith('quorate.dev/') && !key.startsWith('app.kubernetes.io/'))
+                type: object
+              placement:
+                description: Where the members run.
+                properties:
+                  spread:
+                    description: 'Requires a spread that the scheduler otherwise only prefers. Nodes: each member has a node of its own. Zones: in addition, no zone has so many voters that its loss would cost the quorum. It applies to new Pods, and restarts or moves no member.'
+                    enum:
+                    - Nodes
+                    - Zones
+                    - null
+                    type: string
                 type: object
               podDisruptionBudget:
                 default:
@@ -4182,6 +4200,14 @@ spec:
                 maximum: 7.0
                 minimum: 0.0
                 type: integer
+              rollout:
+                description: How a change of version, image, options or podTemplate reaches the members.
+                properties:
+                  haltAfterFirst:
+                    default: false
+                    description: If true, a change goes to one member, and to the others only after kubectl quorate approve. Meanwhile the operator still restarts and replaces members, with the revision that they had.
+                    type: boolean
+                type: object
               service:
                 default: {}
                 description: The Service for clients, which has the name of the cluster.
@@ -4629,6 +4655,10 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              currentRevision:
+                description: The last revision that all members had. A rollout is in progress while the revision of the target is another one.
+                maxLength: 64
+                type: string
               endpoints:
                 description: 'URLs for clients: first the Service, then each voter.'
                 items:
@@ -4901,6 +4931,7 @@ spec:
                     - RemoveMember
                     - ReplaceMember
                     - RollMember
+                    - RestartMember
                     - GrowOffline
                     - Wake
                     - RecoverQuorum
@@ -4937,6 +4968,10 @@ spec:
                   voters:
                     default: 0
                     description: Number of voters.
+                    format: int32
+                    type: integer
+                  zoneTolerance:
+                    description: Number of zones that may fail now without losing the quorum. Not set unless the nodes of the voters have the label topology.kubernetes.io/zone.
                     format: int32
                     type: integer
                 type: object
@@ -8334,6 +8369,10 @@ spec:
                 items:
                   description: A reason for which the operator waits.
                   properties:
+                    command:
+                      description: The command with which to begin. It is set, and the Event of the reason is a Warning, only if somebody has to act.
+                      maxLength: 2048
+                      type: string
                     member:
                       description: Name of the affected member, or the ID of a member that the operator did not add.
                       maxLength: 63

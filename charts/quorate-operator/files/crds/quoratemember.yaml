@@ -50,6 +50,21 @@ spec:
       name: Lag
       priority: 1
       type: integer
+    - description: Revision of the member's Pod
+      jsonPath: .status.revision
+      name: Revision
+      priority: 1
+      type: string
+    - description: Node on which the member runs or has run last
+      jsonPath: .status.node
+      name: Node
+      priority: 1
+      type: string
+    - description: Zone of that node
+      jsonPath: .status.zone
+      name: Zone
+      priority: 1
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -3399,6 +3414,10 @@ spec:
                 default: false
                 description: Whether the data on the member's volume is known to be intact. False after repeated crashes, or if the data differs from that of the other members.
                 type: boolean
+              failedSince:
+                description: Time from which membership.replaceFailedAfter counts for an unhealthy member. A later outage of the cluster does not change it.
+                format: date-time
+                type: string
               goodSince:
                 description: 'Time since which all probes have succeeded: the member served a read and reported the recorded cluster ID. Not set if the last probe failed.'
                 format: date-time
@@ -3419,6 +3438,14 @@ spec:
                 description: Member ID, 16 hexadecimal digits. Not set before the member was added.
                 maxLength: 16
                 pattern: ^[0-9a-f]{16}$
+                type: string
+              node:
+                description: Node on which the member runs or has run last.
+                maxLength: 253
+                type: string
+              nodeLeavingSince:
+                description: Time since which the only node that can use the member's volume has been cordoned, or is being removed.
+                format: date-time
                 type: string
               observedGeneration:
                 description: Generation of the spec that the operator has observed.
@@ -3469,6 +3496,10 @@ spec:
               waiting:
                 description: Reason for which the member waits. Not set if there is none.
                 properties:
+                  command:
+                    description: The command with which to begin. It is set, and the Event of the reason is a Warning, only if somebody has to act.
+                    maxLength: 2048
+                    type: string
                   member:
                     description: Name of the affected member, or the ID of a member that the operator did not add.
                     maxLength: 63
@@ -3488,6 +3519,10 @@ spec:
                     format: date-time
                     type: string
                 type: object
+              zone:
+                description: Zone of that node.
+                maxLength: 63
+                type: string
             type: object
         required:
         - spec

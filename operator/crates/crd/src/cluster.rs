@@ -52,6 +52,7 @@ const MIGRATION_IS_OVER: &str = "has(oldSelf.status) && has(oldSelf.status.migra
     printcolumn(name = "Version", type_ = "string", json_path = ".status.version", description = "Lowest version of the members"),
     printcolumn(name = "Status", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].reason", description = "Reason of the condition Ready"),
     printcolumn(name = "Operation", type_ = "string", json_path = ".status.operation.type", description = "Operation in progress"),
+    printcolumn(name = "May lose zones", type_ = "integer", json_path = ".status.quorum.zoneTolerance", description = "Number of zones that may fail now without losing the quorum"),
     printcolumn(name = "Blocked", type_ = "string", json_path = ".status.blocked.reason", description = "Reason why the next step is refused", priority = 1),
     printcolumn(name = "Leader", type_ = "string", json_path = ".status.leader", description = "Name of the leader", priority = 1),
     printcolumn(name = "Migration", type_ = "string", json_path = ".status.migration.phase", description = "Phase of the migration", priority = 1),
@@ -138,6 +139,14 @@ pub struct QuorateClusterSpec {
     /// How members are added, replaced and removed.
     #[serde(default)]
     pub membership: Membership,
+
+    /// How a change of version, image, options or podTemplate reaches the members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<crate::Rollout>,
+
+    /// Where the members run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub placement: Option<crate::Placement>,
 
     /// If true, the operator makes no changes, but continues to update the status.
     #[serde(default)]
@@ -350,7 +359,7 @@ pub struct Membership {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accept_outage: Option<bool>,
 
-    /// Seconds for which all voters must have been healthy before the operator restarts or removes a healthy one.
+    /// Seconds for which all voters must have been healthy before the operator restarts or removes a healthy one. A member counts as healthy after this time, or after 10 seconds if that is less.
     #[serde(default = "ten")]
     #[schemars(range(min = 0, max = 3600))]
     pub min_healthy_seconds: i32,
@@ -359,11 +368,15 @@ pub struct Membership {
     #[serde(default = "ten_minutes")]
     pub operation_timeout: DurationText,
 
-    /// Time after which a failed member is replaced, such as 10m. 0s disables automatic replacement.
+    /// Time after which a member is replaced if it has failed, or if the only node that can use its volume is cordoned, such as 10m. 0s disables automatic replacement.
     #[serde(default = "ten_minutes")]
     pub replace_failed_after: DurationText,
 
-    /// Maximum number of failed members that are replaced per hour.
+    /// If true and no node accepts the successor of a member, the operator removes the member first, provided that the other voters are healthy and at least two. The cluster then tolerates one failure less until the successor has joined.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub remove_first: bool,
+
+    /// Maximum number of failed members that are replaced per hour. Members that leave a cordoned node do not count.
     #[serde(default = "one")]
     #[schemars(range(min = 0, max = 60))]
     pub max_replacements_per_hour: i32,
@@ -385,6 +398,7 @@ impl Default for Membership {
             min_healthy_seconds: ten(),
             operation_timeout: ten_minutes(),
             replace_failed_after: ten_minutes(),
+            remove_first: false,
             max_replacements_per_hour: one(),
             domain: None,
         }

@@ -154,6 +154,20 @@ names! {
         LearnerCatchingUp,
         /// A failed member will be replaced if it stays unhealthy.
         ReplacementDue,
+        /// The only node that can use a member's volume is cordoned or being removed.
+        NodeLeaving,
+        /// No node accepts the successor of a member.
+        NoSpareNode,
+        /// A node or zone has more voters than spec.placement.spread allows.
+        SpreadNotMet,
+        /// A user has stopped a member.
+        MemberStopped,
+        /// A request to restart or stop a member, or to move the leader, is refused.
+        RequestRefused,
+        /// One member runs the new revision, and the others get it after an approval.
+        RolloutHalted,
+        /// An upgrade was reverted after a member had run the newer version.
+        NewerMember,
         /// The limit of replacements per hour is reached.
         ReplacementsUsedUp,
         /// The policy allows the replacement of a failed member only on request.

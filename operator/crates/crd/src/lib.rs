@@ -47,6 +47,7 @@ mod schedule;
 mod sentences;
 mod service;
 mod status;
+mod steering;
 mod store;
 mod template;
 mod tls;
@@ -80,6 +81,10 @@ pub use service::{ClientService, PeerService};
 pub use status::{
     Blocked, Health, MemberSummary, Operation, OperationKind, QuorateClusterStatus, QuorumNumbers,
     Recovery, Replacement, Restored, Role, Target, Waiting,
+};
+pub use steering::{
+    APPROVE_ANNOTATION, LEAD_ANNOTATION, Placement, RESTART_ANNOTATION, Rollout, STOP_ACCEPTED,
+    STOP_ANNOTATION, Spread, is_request,
 };
 pub use store::{AzureContainer, Bucket, GcsBucket, RestoreFrom, Store, StoreVolume};
 pub use template::{

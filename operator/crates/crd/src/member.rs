@@ -70,6 +70,27 @@ use crate::{CLUSTER_NAME_MAX, Condition, Time};
         description = "Number of log entries behind the leader",
         priority = 1
     ),
+    printcolumn(
+        name = "Revision",
+        type_ = "string",
+        json_path = ".status.revision",
+        description = "Revision of the member's Pod",
+        priority = 1
+    ),
+    printcolumn(
+        name = "Node",
+        type_ = "string",
+        json_path = ".status.node",
+        description = "Node on which the member runs or has run last",
+        priority = 1
+    ),
+    printcolumn(
+        name = "Zone",
+        type_ = "string",
+        json_path = ".status.zone",
+        description = "Zone of that node",
+        priority = 1
+    ),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
@@ -139,6 +160,20 @@ pub struct QuorateMemberStatus {
     #[schemars(length(max = 64))]
     pub pod_uid: Option<String>,
 
+    /// Node on which the member runs or has run last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub node: Option<String>,
+
+    /// Zone of that node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 63))]
+    pub zone: Option<String>,
+
+    /// Time since which the only node that can use the member's volume has been cordoned, or is being removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_leaving_since: Option<Time>,
+
     /// UID of the volume claim that the member last ran on. Remove it to accept a claim that was created again.
     #[serde(rename = "volumeUID", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
@@ -172,6 +207,10 @@ pub struct QuorateMemberStatus {
     /// Time since which the member has not answered. Not set if it answered the last probe.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_since: Option<Time>,
+
+    /// Time from which membership.replaceFailedAfter counts for an unhealthy member. A later outage of the cluster does not change it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_since: Option<Time>,
 
     /// Reason for which the member waits. Not set if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]

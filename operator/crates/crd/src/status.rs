@@ -51,6 +51,11 @@ pub struct QuorateClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<Target>,
 
+    /// The last revision that all members had. A rollout is in progress while the revision of the target is another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub current_revision: Option<String>,
+
     /// State of the quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum: Option<QuorumNumbers>,
@@ -181,6 +186,10 @@ pub struct QuorumNumbers {
     /// Number of nodes that may fail now without losing the quorum; voters on the same node fail together. It is 0 also if there is no quorum: compare healthyVoters with needed.
     #[serde(default)]
     pub tolerance: i32,
+
+    /// Number of zones that may fail now without losing the quorum. Not set unless the nodes of the voters have the label topology.kubernetes.io/zone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone_tolerance: Option<i32>,
 
     /// Time of the last change of these numbers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -327,6 +336,8 @@ pub enum OperationKind {
     ReplaceMember,
     /// Restart a member with a new revision.
     RollMember,
+    /// Restart a member because a user has requested it.
+    RestartMember,
     /// Stop a member while its volume grows.
     GrowOffline,
     /// Start all members after a hibernation.
@@ -376,6 +387,11 @@ pub struct Waiting {
     #[serde(default)]
     #[schemars(length(max = 2048))]
     pub message: String,
+
+    /// The command with which to begin. It is set, and the Event of the reason is a Warning, only if somebody has to act.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 2048))]
+    pub command: Option<String>,
 
     /// Time since which the reason exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -40,8 +40,10 @@ pub mod migration;
 mod names;
 mod network_policy;
 mod owner;
+mod placement;
 mod pod;
 pub mod rbac;
+mod restart;
 mod revision;
 mod secrets;
 mod security;
@@ -55,7 +57,12 @@ pub use member::member_object;
 pub use names::*;
 pub use network_policy::{DefaultClients, network_policy};
 pub use owner::{owned_by_cluster, owned_by_member};
-pub use pod::{Begin, READINESS_PATH, Settings, identifies_by_certificate, pod, shared_arguments};
+pub use placement::{NODE_TOPOLOGY, ZONE_TOPOLOGY, limit_members};
+pub use pod::{
+    Begin, READINESS_PATH, Settings, identifies_by_certificate, make_reservation, pod,
+    shared_arguments,
+};
+pub use restart::{CLUSTER_RESTART_ANNOTATION, MEMBER_RESTART_ANNOTATION, awaits_restart};
 pub use revision::{revision, template};
 pub use secrets::{
     certificate, certificate_lifetime_s, client_url, password_secret, secret, server_names,

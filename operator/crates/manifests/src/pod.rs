@@ -3,31 +3,29 @@
 use std::collections::BTreeMap;
 
 use crd::{
-    DurationText, MemberIdText, MemberTemplate, OperationKind, Options, PodTemplate, QuantityText,
-    QuorateCluster, QuorateMember, StorageType, Transport,
+    DurationText, MemberIdText, MemberTemplate, Options, PodTemplate, QuantityText, QuorateCluster,
+    QuorateMember, StorageType, Transport,
 };
 use k8s_openapi::api::core::v1::{
-    Affinity, Container, ContainerPort, EmptyDirVolumeSource, HTTPGetAction, LocalObjectReference,
-    PersistentVolumeClaimVolumeSource, Pod, PodAffinityTerm, PodAntiAffinity, PodSpec, Probe,
-    ResourceRequirements, SecretVolumeSource, TopologySpreadConstraint, Volume, VolumeMount,
-    WeightedPodAffinityTerm,
+    Container, ContainerPort, EmptyDirVolumeSource, HTTPGetAction, LocalObjectReference,
+    PersistentVolumeClaimVolumeSource, Pod, PodSpec, Probe, ResourceRequirements,
+    SecretVolumeSource, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{
-    LabelSelector, LabelSelectorRequirement, ObjectMeta,
-};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
 
 use crate::host::{Host, HostTemplate, scheme};
 use crate::image::{image_name, pull_policy};
 use crate::names::{
-    CLIENT_PORT, CONTAINER, DATA_DIR, JWT_PATH, MEMBER_LABEL, MEMBERSHIP_ANNOTATION, METRICS_PORT,
-    PEER_PORT, REVISION_LABEL, START_ANNOTATION, TLS_PATH, TRANSPORT_ANNOTATION, VOLUME_PATH,
-    VOTER_LABEL, cluster_token, member_labels, peer_service_name, selector, server_secret_name,
-    volume_claim_name,
+    CLIENT_PORT, CONTAINER, DATA_DIR, JWT_PATH, MEMBERSHIP_ANNOTATION, METRICS_PORT, PEER_PORT,
+    REVISION_LABEL, START_ANNOTATION, TLS_PATH, TRANSPORT_ANNOTATION, VOLUME_PATH, VOTER_LABEL,
+    cluster_token, member_labels, peer_service_name, server_secret_name, volume_claim_name,
 };
 use crate::owner::owned_by_member;
+use crate::placement::{affinity, zone_spread};
+use crate::restart::{self, CLUSTER_RESTART_ANNOTATION, MEMBER_RESTART_ANNOTATION};
 use crate::revision::revision;
 use crate::secrets::peer_name;
 use crate::security::{PodUser, container_security, owner_security, pod_security, restricted};
@@ -144,7 +142,7 @@ pub fn pod(
             name: Some(name.clone()),
             namespace: cluster.namespace(),
             labels: Some(labels),
-            annotations: Some(annotations(template, begin)),
+            annotations: Some(annotations(cluster, member, begin)),
             owner_references: Some(owned_by_member(member)),
             ..ObjectMeta::default()
         },
@@ -186,6 +184,20 @@ pub fn pod(
             ..PodSpec::default()
         }),
         ..Pod::default()
+    }
+}
+
+/// Turns a member's Pod into one that only prints the version and ends. It proves that a node accepts
+/// the member, and has its volume and its image. It keeps all containers, because they count for the
+/// scheduler.
+pub fn make_reservation(pod: &mut Pod) {
+    pod.annotations_mut().insert(START_ANNOTATION.to_owned(), "reserve".to_owned());
+    let spec = pod.spec.get_or_insert_default();
+    spec.restart_policy = Some("Never".to_owned());
+    for own in spec.containers.iter_mut().filter(|container| container.name == CONTAINER) {
+        own.args = Some(vec!["--version".to_owned()]);
+        own.startup_probe = None;
+        own.liveness_probe = None;
     }
 }
 
@@ -260,7 +272,12 @@ pub(crate) fn some<T>(list: Vec<T>) -> Option<Vec<T>> {
     (!list.is_empty()).then_some(list)
 }
 
-fn annotations(template: &MemberTemplate, begin: &Begin) -> BTreeMap<String, String> {
+fn annotations(
+    cluster: &QuorateCluster,
+    member: &QuorateMember,
+    begin: &Begin,
+) -> BTreeMap<String, String> {
+    let template = &member.spec.template;
     let keeps_data = !template.storage.kind.is_ephemeral();
     let mut annotations = BTreeMap::from([(SAFE_TO_EVICT.to_owned(), keeps_data.to_string())]);
     annotations.extend(template.pod_template.annotations.clone());
@@ -273,6 +290,13 @@ fn annotations(template: &MemberTemplate, begin: &Begin) -> BTreeMap<String, Str
         Begin::Existing { membership, .. } => ("existing", membership.clone()),
         Begin::Recover { .. } => ("recover", None),
     };
+    for (mark, requester) in [
+        (CLUSTER_RESTART_ANNOTATION, cluster.annotations()),
+        (MEMBER_RESTART_ANNOTATION, member.annotations()),
+    ] {
+        annotations
+            .extend(restart::request(requester).map(|value| (mark.to_owned(), value.clone())));
+    }
     annotations.insert(START_ANNOTATION.to_owned(), start.to_owned());
     if let Some(membership) = membership {
         annotations.insert(MEMBERSHIP_ANNOTATION.to_owned(), membership);
@@ -603,61 +627,6 @@ fn probe(path: &str) -> Probe {
         }),
         timeout_seconds: Some(5),
         ..Probe::default()
-    }
-}
-
-/// The user's affinity. One that only selects a pool of nodes must not put all members on one of them,
-/// so the default stays unless the user sets `podAntiAffinity`.
-fn affinity(cluster: &QuorateCluster, overrides: &PodTemplate) -> Affinity {
-    let mut affinity = overrides.affinity.clone().unwrap_or_default();
-    affinity.pod_anti_affinity.get_or_insert_with(|| node_anti_affinity(cluster));
-    affinity
-}
-
-/// Members prefer nodes without another member. This is no requirement, so that a single node
-/// suffices.
-fn node_anti_affinity(cluster: &QuorateCluster) -> PodAntiAffinity {
-    PodAntiAffinity {
-        preferred_during_scheduling_ignored_during_execution: Some(vec![WeightedPodAffinityTerm {
-            weight: 100,
-            pod_affinity_term: PodAffinityTerm {
-                topology_key: "kubernetes.io/hostname".to_owned(),
-                label_selector: Some(remaining_members(cluster)),
-                ..PodAffinityTerm::default()
-            },
-        }]),
-        ..PodAntiAffinity::default()
-    }
-}
-
-/// Members prefer to spread over zones; this is no requirement either.
-fn zone_spread(cluster: &QuorateCluster) -> TopologySpreadConstraint {
-    TopologySpreadConstraint {
-        max_skew: 1,
-        topology_key: "topology.kubernetes.io/zone".to_owned(),
-        when_unsatisfiable: "ScheduleAnyway".to_owned(),
-        label_selector: Some(remaining_members(cluster)),
-        ..TopologySpreadConstraint::default()
-    }
-}
-
-/// Selects all members except for the one that is being replaced, whose Pod runs until the new
-/// member is promoted. If it counted, every node would have a member, and the new member could be
-/// placed next to a remaining one, although the old member's node becomes free.
-fn remaining_members(cluster: &QuorateCluster) -> LabelSelector {
-    let operation = cluster.status.as_ref().and_then(|status| status.operation.as_ref());
-    let replaced = operation
-        .filter(|operation| operation.kind == OperationKind::ReplaceMember)
-        .and_then(|operation| operation.member.clone());
-    LabelSelector {
-        match_labels: Some(selector(&cluster.name_any())),
-        match_expressions: replaced.map(|member| {
-            vec![LabelSelectorRequirement {
-                key: MEMBER_LABEL.to_owned(),
-                operator: "NotIn".to_owned(),
-                values: Some(vec![member]),
-            }]
-        }),
     }
 }
 

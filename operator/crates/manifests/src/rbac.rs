@@ -183,8 +183,8 @@ pub const GRANTS: &[Grant] = &[
         scope: Scope::Cluster,
         group: "",
         resources: &["nodes"],
-        verbs: &["list"],
-        why: "check whether one of these nodes exists",
+        verbs: &["list", "watch"],
+        why: "check whether one of these nodes exists or is cordoned, and read the zones of members",
     },
 ];
 

@@ -101,6 +101,14 @@ pub enum Action {
         /// UID of the object.
         uid: String,
     },
+    /// Record in the member's object that its stop is accepted, if it is still requested.
+    AcceptStop {
+        name: String,
+    },
+    /// Remove the fulfilled request from the object of the leader.
+    ClearLeadRequest {
+        name: String,
+    },
     /// MemberAdd as a learner.
     MemberAddLearner {
         name: String,
@@ -191,6 +199,8 @@ impl Action {
             Action::DeleteVolume { .. } => "DeleteVolume",
             Action::ReleaseVolume { .. } => "ReleaseVolume",
             Action::DeleteMemberObject { .. } => "DeleteMemberObject",
+            Action::AcceptStop { .. } => "AcceptStop",
+            Action::ClearLeadRequest { .. } => "ClearLeadRequest",
             Action::MemberAddLearner { .. } => "MemberAdd",
             Action::MemberPromote { .. } => "MemberPromote",
             Action::MemberUpdate { .. } => "MemberUpdate",
@@ -261,6 +271,8 @@ impl Action {
             | Action::DeleteVolume { name, .. }
             | Action::ReleaseVolume { name, .. }
             | Action::DeleteMemberObject { name, .. }
+            | Action::AcceptStop { name }
+            | Action::ClearLeadRequest { name }
             | Action::MemberAddLearner { name, .. }
             | Action::MemberPromote { name, .. }
             | Action::MemberUpdate { name, .. }
@@ -306,6 +318,12 @@ pub enum Why {
     Begun,
     /// It has an older revision.
     Outdated,
+    /// A user has requested its restart.
+    Requested,
+    /// A user has requested its stop.
+    Stopped,
+    /// It has only reserved a node, and its member joins now.
+    Reserved,
     /// Its volume does not grow while it runs.
     VolumeGrows,
     /// It cannot start, and its revision has changed.
@@ -369,6 +387,10 @@ pub enum OperationKind {
     RollMember {
         member: String,
     },
+    /// A member restarts because a user has requested it.
+    RestartMember {
+        member: String,
+    },
     /// A member stops, so that its volume can grow, and starts again.
     GrowOffline {
         member: String,
@@ -404,6 +426,10 @@ pub enum Replace {
     CrashLoop,
     /// Its process runs, but does not finish reading or repairing its data.
     StartHangs,
+    /// It reports that its disk hangs or fails.
+    DiskFails,
+    /// The only node that can use its volume stays cordoned, or is being removed.
+    NodeLeaves,
     /// It reports a damaged database.
     Corrupt,
     /// Its data differ from those of the other members. A voter is replaced only on request then.
@@ -424,8 +450,17 @@ impl Replace {
     pub(crate) fn is_voluntary(self) -> bool {
         matches!(
             self,
-            Replace::Asked | Replace::ClaimDeleted | Replace::OtherVolume | Replace::Ephemeral
+            Replace::Asked
+                | Replace::ClaimDeleted
+                | Replace::OtherVolume
+                | Replace::Ephemeral
+                | Replace::NodeLeaves
         )
+    }
+
+    /// The member may yet return, so it stays a voter until its successor has a node.
+    pub(crate) fn needs_successor_first(self) -> bool {
+        matches!(self, Replace::NodeLeaves | Replace::DiskFails)
     }
 }
 
@@ -454,6 +489,7 @@ impl OperationKind {
             OperationKind::RemoveMember { .. } => "RemoveMember",
             OperationKind::ReplaceMember { .. } => "ReplaceMember",
             OperationKind::RollMember { .. } => "RollMember",
+            OperationKind::RestartMember { .. } => "RestartMember",
             OperationKind::GrowOffline { .. } => "GrowOffline",
             OperationKind::Wake => "Wake",
             OperationKind::RecoverQuorum { .. } => "RecoverQuorum",
@@ -465,6 +501,7 @@ impl OperationKind {
             OperationKind::Bootstrap { member }
             | OperationKind::RemoveMember { member }
             | OperationKind::GrowOffline { member }
+            | OperationKind::RestartMember { member }
             | OperationKind::RollMember { member } => vec![member],
             OperationKind::AddMembers { members } => members.iter().map(String::as_str).collect(),
             OperationKind::ReplaceMember { old, new, .. } => vec![old, new],
@@ -510,6 +547,7 @@ impl Display for OperationKind {
             OperationKind::RollMember { member } => {
                 write!(f, "restart {member} with the new revision")
             }
+            OperationKind::RestartMember { member } => write!(f, "restart {member} as requested"),
             OperationKind::GrowOffline { member } => {
                 write!(f, "stop {member} while its volume grows")
             }
@@ -535,6 +573,8 @@ impl Display for Replace {
             Replace::NotPrepared => "whose node does not set up its volume and network",
             Replace::CrashLoop => "which exits after each start",
             Replace::StartHangs => "which does not finish its start",
+            Replace::DiskFails => "whose disk hangs or fails",
+            Replace::NodeLeaves => "whose node is cordoned or being removed",
             Replace::Corrupt => "whose data is corrupt",
             Replace::Differs => "whose data differs from that of the others",
             Replace::ClaimDeleted => "whose volume claim is being deleted",
@@ -563,6 +603,9 @@ impl Display for Why {
         f.write_str(match self {
             Why::Begun => "the cluster is bootstrapped",
             Why::Outdated => "outdated",
+            Why::Requested => "restart requested",
+            Why::Stopped => "stop requested",
+            Why::Reserved => "it has reserved its node",
             Why::VolumeGrows => "its volume grows",
             Why::CannotStart => "cannot start",
             Why::OutdatedWithoutQuorum => "outdated, and no quorum is reachable",
@@ -608,6 +651,7 @@ impl Display for Action {
                     Start::New => "new",
                     Start::Existing => "existing",
                     Start::Recover => "recover",
+                    Start::Reserve => "to reserve a node",
                 };
                 write!(f, "create pod {name}, revision {revision}, {start}")
             }
@@ -619,6 +663,10 @@ impl Display for Action {
             Action::DeleteVolume { name, .. } => write!(f, "delete the volume claim of {name}"),
             Action::ReleaseVolume { name, .. } => write!(f, "release the volume claim of {name}"),
             Action::DeleteMemberObject { name, .. } => write!(f, "delete QuorateMember {name}"),
+            Action::AcceptStop { name } => write!(f, "accept the request to stop {name}"),
+            Action::ClearLeadRequest { name } => {
+                write!(f, "remove the request that {name} becomes the leader")
+            }
             Action::MemberAddLearner { name, .. } => write!(f, "add {name} as a learner"),
             Action::MemberPromote { name, .. } => write!(f, "promote {name}"),
             Action::MemberUpdate { name, peer_url, .. } => {

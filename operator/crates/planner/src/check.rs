@@ -1,6 +1,7 @@
 //! Invariants of every plan, checked independently of how the plan was made.
 
 mod migration;
+mod steering;
 
 use std::fmt::{Display, Formatter};
 
@@ -8,8 +9,8 @@ use quorum::Cause;
 
 use crate::{
     Action, AlarmKind, Budget, ClusterMember, MemberId, MemberObject, Membership, Observed,
-    OperationKind, Plan, Pod, PodFacts, PodPhase, Policy, Probe, Retention, Role, Start, Volume,
-    VolumePhase, Why,
+    OperationKind, Plan, Pod, PodFacts, PodPhase, Policy, Probe, Retention, Role, Start, Stop,
+    Volume, VolumePhase, Why,
 };
 
 /// An invariant that a plan violates.
@@ -46,6 +47,9 @@ pub fn check(observed: &Observed, policy: &Policy, plan: &Plan) -> Result<(), Vi
         .and_then(|()| safety.migration(action))
         .and_then(|()| safety.membership(action))
         .and_then(|()| safety.pods(action))
+        .and_then(|()| safety.requests(action))
+        .and_then(|()| safety.rollout(action))
+        .and_then(|()| safety.planned_move(action))
         .and_then(|()| safety.data(action))
         .and_then(|()| safety.records(action));
     checked.map_err(|invariant| Violation { invariant, action: action.to_string() })
@@ -478,14 +482,35 @@ impl SafetyCheck<'_> {
                  needed",
             )?;
         }
-        let restarts =
-            matches!(why, Why::Outdated | Why::OutdatedWithoutQuorum | Why::Begun | Why::Recovers);
+        let restarts = matches!(
+            why,
+            Why::Outdated
+                | Why::Requested
+                | Why::Stopped
+                | Why::OutdatedWithoutQuorum
+                | Why::Begun
+                | Why::Recovers
+        );
         require(
             !(restarts && self.observed.desired.storage.ephemeral),
             "a member with an ephemeral volume is not restarted",
         )?;
         match why {
+            Why::Stopped => {
+                require(
+                    object.stop == Stop::Accepted,
+                    "a stop is accepted before its Pod is deleted",
+                )?;
+                self.may_stay_down(object)
+            }
+            Why::Reserved => require(
+                pod.start == Start::Reserve
+                    && self.membership.is_some()
+                    && self.member_of(object).is_none(),
+                "a reservation ends before its member is added",
+            ),
             Why::Outdated
+            | Why::Requested
             | Why::VolumeGrows
             | Why::CannotStart
             | Why::Ended
@@ -530,10 +555,10 @@ impl SafetyCheck<'_> {
                     );
                 }
                 require(
-                    matches!(why, Why::Outdated | Why::VolumeGrows),
-                    "a healthy voter is restarted only for a new revision or a larger volume",
+                    matches!(why, Why::Outdated | Why::VolumeGrows | Why::Requested),
+                    "a healthy voter is restarted only for a new revision, a larger volume or a user",
                 )?;
-                let recorded = matches!(self.kind(), Some(OperationKind::RollMember { member } | OperationKind::GrowOffline { member }) if *member == object.name);
+                let recorded = matches!(self.kind(), Some(OperationKind::RollMember { member } | OperationKind::RestartMember { member } | OperationKind::GrowOffline { member }) if *member == object.name);
                 require(recorded, "the restart of a healthy voter is the recorded operation")?;
                 let voters = self.voters().len();
                 let healthy = self.healthy_voters();
@@ -683,6 +708,12 @@ impl SafetyCheck<'_> {
                 )
             }
             Start::Existing => Ok(()),
+            Start::Reserve => require(
+                matches!(self.kind(), Some(OperationKind::ReplaceMember { new, .. }) if *new == object.name)
+                    && self.membership.is_some()
+                    && self.member_of(object).is_none(),
+                "only a successor that has not been added reserves a node",
+            ),
             Start::Recover => {
                 let named = matches!(
                     self.kind(),
@@ -726,7 +757,12 @@ impl SafetyCheck<'_> {
                     "a claim that a user has created again is not deleted",
                 )?;
                 let deletes = self.observed.desired.retention == Retention::Delete;
-                require(deletes, "a volume is deleted only if its retention is Delete")
+                let is_unused = matches!(volume, Some(Volume::Present(v)) if v.phase == VolumePhase::Pending)
+                    && self.object(name).is_some_and(|object| object.last_version.is_none());
+                require(
+                    deletes || is_unused && !self.is_deleted(),
+                    "a claim is deleted only if its retention is Delete, or it never had a volume",
+                )
             }
             Action::ReleaseVolume { name, .. } => {
                 require(gone(name), "a volume is released only after its member was removed")?;
@@ -793,8 +829,8 @@ impl SafetyCheck<'_> {
             Action::RecordTarget(target) => {
                 let ran = self.observed.members.iter().filter_map(|m| m.last_version);
                 require(
-                    ran.max().is_none_or(|newest| target.version >= newest),
-                    "the target version is not older than one that has run",
+                    ran.min().is_none_or(|oldest| target.version >= oldest),
+                    "the target version is not older than the versions that all members have run",
                 )
             }
             Action::RecordOperation { operation, member_number_next, .. } => {

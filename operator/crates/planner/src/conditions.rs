@@ -206,8 +206,7 @@ fn is_paused_without_fault(facts: &Facts<'_>, state: Phase, waiting: &[WaitingOn
 /// `state`: the phase that the cluster would have if it were not paused.
 fn available(facts: &Facts<'_>, summary: &Summary, state: Phase) -> (Truth, &'static str) {
     // The member list was read linearizably, so there is a quorum, even if too few voters are known to
-    // be healthy. After a restart of the operator none is for some seconds. If that changed the status,
-    // the time after which a failed member is replaced would start again.
+    // be healthy. After a restart of the operator none is for some seconds.
     let migration = facts.observed.migration.as_ref();
     let is_source =
         migration.is_some_and(|migration| migration.to == Side::Own && !migration.has_begun());

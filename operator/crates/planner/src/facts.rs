@@ -5,7 +5,9 @@ mod data;
 mod existing;
 mod health;
 mod obstacles;
+mod places;
 mod replacement;
+mod requests;
 mod revisions;
 mod routes;
 mod sides;
@@ -17,7 +19,7 @@ use quorum::{Cause, Fault, Member, MemberId, Role, Step, Verdict, View, check_st
 
 use crate::{
     Answer, Broken, ClusterMember, KeptVolume, MemberObject, Membership, Observed, Operation,
-    OperationKind, Pending, Pod, PodFacts, PodPhase, Policy, Probe, Side, Target, Volume,
+    OperationKind, Pending, Pod, PodFacts, PodPhase, Policy, Probe, Start, Target, Volume,
     VolumeFacts, VolumePhase,
 };
 
@@ -132,57 +134,6 @@ impl<'a> Facts<'a> {
         self.view.voters().count()
     }
 
-    /// The healthy voters of each node, the node with the most voters first. A voter whose node is
-    /// not known counts as alone on its node.
-    fn voters_by_node(&self) -> Vec<(Option<&'a str>, Vec<&'a MemberObject>)> {
-        let mut nodes: Vec<(Option<&str>, Vec<&MemberObject>)> = Vec::new();
-        for voter in self.voter_objects().filter(|voter| self.healthy(voter)) {
-            let node = pod(voter).and_then(|pod| pod.node.as_deref());
-            let shared = nodes.iter_mut().find(|(other, _)| node.is_some() && *other == node);
-            match shared {
-                Some((_, voters)) => voters.push(voter),
-                None => nodes.push((node, vec![voter])),
-            }
-        }
-        nodes.sort_by_key(|(_, voters)| std::cmp::Reverse(voters.len()));
-        nodes
-    }
-
-    /// How many nodes may fail, whichever they are, so that the remaining healthy voters are a
-    /// quorum.
-    pub(crate) fn nodes_tolerated(&self) -> usize {
-        let sizes = self.node_sizes();
-        let mut left: usize = sizes.iter().sum();
-        let needed = need(self.voters());
-        let survives = |voters: usize| {
-            left = left.saturating_sub(voters);
-            left >= needed
-        };
-        let sizes = sizes.into_iter();
-        sizes.map(survives).take_while(|survives| *survives).count()
-    }
-
-    /// The numbers of healthy voters on the nodes, the highest first. A voter of etcd counts as
-    /// alone on its node.
-    fn node_sizes(&self) -> Vec<usize> {
-        let own = self.voters_by_node().into_iter();
-        let etcd = self.side_voters(Side::Etcd).into_iter();
-        let etcd = etcd.filter(|voter| self.is_healthy(voter)).map(|_| 1);
-        own.map(|(_, voters)| voters.len()).chain(etcd).collect()
-    }
-
-    /// Nodes with more than one healthy voter, if the cluster therefore tolerates fewer node
-    /// failures than member failures.
-    pub(crate) fn shared_nodes(&self) -> Vec<(&'a str, Vec<&'a MemberObject>)> {
-        let nodes = self.voters_by_node();
-        let healthy: usize = self.node_sizes().iter().sum();
-        if healthy.saturating_sub(need(self.voters())) == self.nodes_tolerated() {
-            return Vec::new();
-        }
-        let shared = nodes.into_iter().filter(|(_, voters)| voters.len() > 1);
-        shared.filter_map(|(node, voters)| Some((node?, voters))).collect()
-    }
-
     /// Sorted by number.
     pub(crate) fn voter_objects(&self) -> impl Iterator<Item = &'a MemberObject> + '_ {
         self.objects.iter().copied().filter(|object| self.role(object) == Some(Role::Voter))
@@ -217,7 +168,11 @@ impl<'a> Facts<'a> {
         let kind = self.operation().map(|operation| &operation.kind);
         let stopped = match kind {
             Some(OperationKind::Bootstrap { .. } | OperationKind::Wake) => true,
-            Some(OperationKind::RollMember { member } | OperationKind::GrowOffline { member }) => {
+            Some(
+                OperationKind::RollMember { member }
+                | OperationKind::RestartMember { member }
+                | OperationKind::GrowOffline { member },
+            ) => {
                 let mut others = self.last_voters().filter(|voter| voter.name != *member);
                 others.all(|voter| answer(voter).is_some())
             }
@@ -323,6 +278,11 @@ pub(crate) fn claim_deleted(object: &MemberObject) -> bool {
         && pod(object).is_some()
 }
 
+/// Its Pod only reserves a node, and runs no member.
+pub(crate) fn is_reservation(object: &MemberObject) -> bool {
+    pod(object).is_some_and(|pod| pod.start == Start::Reserve)
+}
+
 pub(crate) fn unready_sidecar(object: &MemberObject) -> Option<&String> {
     pod(object)?.unready_sidecar.as_ref()
 }
@@ -366,12 +326,13 @@ pub(crate) fn loading_since_ms(object: &MemberObject) -> Option<u64> {
 
 /// Its Pod shows that its process runs or has run. A terminating Pod may never have started.
 fn has_run(object: &MemberObject) -> bool {
-    pod(object).is_some_and(|pod| {
-        matches!(
-            pod.phase,
-            PodPhase::Running { .. } | PodPhase::CrashLooping { .. } | PodPhase::Ended
-        )
-    })
+    !is_reservation(object)
+        && pod(object).is_some_and(|pod| {
+            matches!(
+                pod.phase,
+                PodPhase::Running { .. } | PodPhase::CrashLooping { .. } | PodPhase::Ended
+            )
+        })
 }
 
 /// It has a volume, or will get one, on which a Pod can start.

@@ -20,9 +20,10 @@
 //! start again · repair · without quorum                         safe with and without a quorum
 //! unknown members · missing objects · cleanup · labels · alarms there is a quorum; no operation is needed
 //! record · budget                                               the spec, and the disruption budget
+//! steer                                                         a user stops a member, or moves the leader
 //! migrate                                                       all steps next to members of etcd
-//! continue operation                                            the operation in progress
-//! replace · scale · volumes · roll                              the next operation
+//! postpone · continue operation                                 the operation in progress
+//! restart first · replace · upgrade · scale · volumes · roll    the next operation
 //! ```
 //!
 //! **One operation at a time.** Everything that takes more than one action is an [`Operation`]. It
@@ -55,6 +56,7 @@
 #![forbid(unsafe_code)]
 
 mod action;
+mod attention;
 mod check;
 mod conditions;
 mod facts;
@@ -62,10 +64,12 @@ mod message;
 mod migration;
 mod no_quorum;
 mod observed;
+mod placement;
 mod plan;
 mod policy;
 mod probe;
 mod progress;
+mod request;
 mod summary;
 mod waiting;
 
@@ -77,16 +81,18 @@ pub use migration::{
     StatefulSet, Unidentified, Until,
 };
 pub use observed::{
-    Alarm, AlarmKind, Budget, ClusterMember, DesiredState, Expansion, FailedAction, Growth,
-    KeptPod, KeptVolume, MemberObject, Membership, Observed, Origin, Pending, Pod, PodFacts,
-    PodPhase, Recorded, RecoverOrder, Remedy, Retention, Start, Storage, Target, Volume,
-    VolumeFacts, VolumePhase, VolumeSize,
+    Alarm, AlarmKind, Budget, ClusterMember, DesiredState, Domain, Expansion, FailedAction, Growth,
+    KeptPod, KeptVolume, LeavingNode, MemberObject, Membership, Observed, Origin, Pending, Place,
+    Pod, PodFacts, PodPhase, Recorded, RecoverOrder, Remedy, Retention, Start, Storage, Target,
+    Volume, VolumeFacts, VolumePhase, VolumeSize,
 };
+pub use placement::{Placement, placement};
 pub use plan::{Plan, plan};
 pub use policy::Policy;
 pub use probe::{Answer, ClusterId, Probe, Version};
 pub use progress::{EtcdSummary, MigrationPhase, Progress};
 pub use quorum::{Cause, Finding, MemberId, Role};
+pub use request::{Refusal, Request, RestartOf, Stop};
 pub use summary::{MemberSummary, Phase, Quorum, Summary};
 pub use waiting::{
     BlockedChange, Broken, ExistingData, Part, RecoveryRefused, Survivor, VersionRefused, WaitingOn,

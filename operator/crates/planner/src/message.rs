@@ -33,6 +33,13 @@ impl WaitingOn {
             WaitingOn::MemberWarning { member } => found(member)
                 .and_then(answer)
                 .map(|answer| format!("{self}: {}", Finding::join(&answer.warnings))),
+            WaitingOn::NoSpareNode { member, .. } => found(member)
+                .and_then(|object| pod(object)?.problem.as_ref())
+                .map(|problem| format!("{self}: {problem}")),
+            WaitingOn::MemberStopped { member } => Some(format!(
+                "{self}; `kubectl quorate start {} {member}` starts it again",
+                observed.desired.cluster
+            )),
             WaitingOn::NothingCommits => Some(nothing_commits(observed)),
             // A process that hangs on its disk keeps its Pod as a lost node does.
             WaitingOn::ReplacementDue { member, why: Replace::NodeSilent, .. }
@@ -235,7 +242,13 @@ fn cannot_start(object: &MemberObject, how: Broken, observed: &Observed) -> Stri
         );
     }
     // Without a quorum the member cannot be replaced, and its data may be needed.
-    if how == Broken::VolumeNode && observed.membership.is_some() && !object.deletion_requested {
+    let is_replaced = object.deletion_requested
+        || observed
+            .recorded
+            .operation
+            .iter()
+            .any(|operation| operation.kind.leaving() == Some(name));
+    if how == Broken::VolumeNode && observed.membership.is_some() && !is_replaced {
         let _ = write!(
             text,
             "; if a drain of that node is stuck, run `kubectl delete quoratemember {name}`: the \
@@ -339,7 +352,9 @@ fn end_of(kind: &OperationKind) -> String {
         OperationKind::ReplaceMember { old, new, .. } => {
             format!("{old} has been replaced by {new}")
         }
-        OperationKind::RollMember { member } => format!("{member} has restarted"),
+        OperationKind::RollMember { member } | OperationKind::RestartMember { member } => {
+            format!("{member} has restarted")
+        }
         OperationKind::GrowOffline { member } => format!("the volume of {member} has grown"),
         OperationKind::Wake => "the members have started again".to_owned(),
         OperationKind::RecoverQuorum { survivor, .. } => {
@@ -363,7 +378,9 @@ impl Action {
     pub(crate) fn failure(&self) -> String {
         match self {
             Action::UpdateBudget { .. } => "the disruption budget cannot be written".to_owned(),
-            Action::EnsureMemberObject { name, .. } => {
+            Action::EnsureMemberObject { name, .. }
+            | Action::AcceptStop { name }
+            | Action::ClearLeadRequest { name } => {
                 format!("the QuorateMember {name} cannot be written")
             }
             Action::EnsureVolume { name } => {
@@ -422,7 +439,9 @@ fn ended(kind: &OperationKind, outcome: Outcome, observed: &Observed) -> String 
         OperationKind::ReplaceMember { old, new, .. } => {
             format!("the replacement of {old} by {new}")
         }
-        OperationKind::RollMember { member } => format!("the restart of {member}"),
+        OperationKind::RollMember { member } | OperationKind::RestartMember { member } => {
+            format!("the restart of {member}")
+        }
         OperationKind::GrowOffline { member } => format!("the growth of the volume of {member}"),
         OperationKind::Wake => "the end of hibernation".to_owned(),
         OperationKind::RecoverQuorum { survivor, .. } => format!("the recovery from {survivor}"),
@@ -442,6 +461,11 @@ fn ended(kind: &OperationKind, outcome: Outcome, observed: &Observed) -> String 
         }
         (Outcome::NotWanted, OperationKind::RecoverQuorum { .. }) => {
             "is cancelled: its request was withdrawn".to_owned()
+        }
+        (Outcome::NotWanted, OperationKind::ReplaceMember { why, .. })
+            if why.needs_successor_first() =>
+        {
+            "is cancelled: it is no longer needed".to_owned()
         }
         (Outcome::NotWanted, _) => "is cancelled: the spec no longer requires it".to_owned(),
         (Outcome::CannotJoin, _) => {

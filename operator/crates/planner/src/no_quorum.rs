@@ -1,7 +1,9 @@
 //! The reason why a cluster has no quorum, for its plan and its conditions.
 
-use crate::facts::{Facts, answer, broken, has_disk_fault, pod};
-use crate::{MemberObject, Migration, PodPhase, Survivor, Volume, VolumePhase, WaitingOn};
+use crate::facts::{Facts, answer, broken, has_disk_fault, has_usable_volume, pod};
+use crate::{
+    MemberObject, Migration, OperationKind, PodPhase, Survivor, Volume, VolumePhase, WaitingOn,
+};
 
 /// A change of the leader or of the membership interrupts reads for much less than this.
 const INTERRUPTION_MS: u64 = 10_000;
@@ -36,8 +38,15 @@ pub(crate) fn why_no_quorum(facts: &Facts<'_>) -> WaitingOn {
             && !facts.is_stopped_intact(voter)
     };
     let ready = facts.last_voters().filter(is_ready).count();
-    let stopped = facts.last_voters();
-    let stopped: Vec<_> = stopped.filter(|voter| facts.is_stopped_intact(voter)).collect();
+    // The first member has not been healthy for long enough to prove its data, and has nothing to lose.
+    let kind = facts.operation().map(|operation| &operation.kind);
+    let is_first = |voter: &MemberObject| {
+        matches!(kind, Some(OperationKind::Bootstrap { .. }))
+            && has_usable_volume(voter)
+            && answer(voter).is_none()
+    };
+    let mut stopped: Vec<_> = facts.last_voters().collect();
+    stopped.retain(|voter| facts.is_stopped_intact(voter) || is_first(voter));
     if answering >= needed {
         // The operator's own requests fail in both cases, because one of them is an entry of the log.
         let failing = facts.last_voters().filter(|voter| has_disk_fault(voter)).count();
@@ -58,6 +67,7 @@ pub(crate) fn why_no_quorum(facts: &Facts<'_>) -> WaitingOn {
             let awaits_node = crate::facts::volume(voter)
                 .is_some_and(|volume| volume.phase == VolumePhase::NoNodeNow);
             (awaits_node || pod(voter).is_none_or(|pod| broken(pod).is_none()))
+                && !facts.is_stopped(voter)
                 && !facts.rejected(&voter.name, &voter.revision)
         });
         return WaitingOn::QuorumNotRunning {

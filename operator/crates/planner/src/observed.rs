@@ -6,7 +6,7 @@
 
 use quorum::{MemberId, Role};
 
-use crate::{Action, ClusterId, Migration, Operation, Probe, Version};
+use crate::{Action, ClusterId, Migration, Operation, Probe, RestartOf, Stop, Version};
 
 /// The input of [`plan`](crate::plan()).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +57,11 @@ pub struct DesiredState {
     pub version: Version,
     /// Hash of everything that a member's Pod is rendered from, including the version.
     pub revision: String,
+    /// A new revision goes to one member, and to the others when it is approved.
+    pub halts_after_first: bool,
+    pub approved_revision: Option<String>,
+    /// The loss of one such domain must not cost the quorum. Zones include nodes.
+    pub spread: Option<Domain>,
     /// The operator takes no action.
     pub paused: bool,
     /// The cluster has a deletion timestamp.
@@ -75,6 +80,13 @@ pub struct DesiredState {
     pub recover: Option<RecoverOrder>,
     /// The text of a recovery request that does not name a cluster and a member.
     pub recover_malformed: Option<String>,
+}
+
+/// Something whose members fail together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Domain {
+    Node,
+    Zone,
 }
 
 /// The volumes that the spec requests.
@@ -131,6 +143,8 @@ pub struct Recorded {
     pub member_number_next: u64,
     /// The spec that the operator is applying.
     pub target: Option<Target>,
+    /// The last revision that all members had.
+    pub current_revision: Option<String>,
     /// The operation in progress.
     pub operation: Option<Operation>,
     /// The ID of the next operation. It only increases.
@@ -187,9 +201,41 @@ pub struct MemberObject {
     /// From its status: [`MemberSummary::data_differs`](crate::MemberSummary::data_differs) of the
     /// last plan.
     pub data_differs: bool,
+    /// From its status: [`MemberSummary::failed_since_ms`](crate::MemberSummary::failed_since_ms)
+    /// of the last plan.
+    pub failed_since_ms: Option<u64>,
+    pub place: Place,
+    pub leaving_node: Option<LeavingNode>,
+    pub stop: Stop,
+    /// A user has requested that it becomes the leader.
+    pub lead_requested: bool,
     pub pod: Pod,
     pub volume: Volume,
     pub probe: Probe,
+}
+
+/// Where the Pod of a member runs, or has run last.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Place {
+    pub node: Option<String>,
+    pub zone: Option<String>,
+}
+
+impl Place {
+    pub(crate) fn of(&self, domain: Domain) -> Option<&str> {
+        match domain {
+            Domain::Node => self.node.as_deref(),
+            Domain::Zone => self.zone.as_deref(),
+        }
+    }
+}
+
+/// The only node that can use a member's volume is cordoned, or is being removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct LeavingNode {
+    pub since_ms: u64,
+    /// It is being deleted, an autoscaler has marked it, or it was deleted after its cordon.
+    pub is_removed: bool,
 }
 
 /// The Pod of a member.
@@ -207,6 +253,8 @@ pub struct PodFacts {
     /// The revision that it was rendered from.
     pub revision: String,
     pub start: Start,
+    /// A user has requested a restart since it was created.
+    pub restart: Option<RestartOf>,
     /// Digest of the membership that its `--initial-cluster` was made from, from an annotation of
     /// the Pod. It matters only until the member has started once. `None` where it is not known.
     pub membership: Option<String>,
@@ -281,6 +329,8 @@ pub enum Start {
     /// Its data becomes a cluster of one before it starts (`quorate util recover`, which keeps a
     /// copy).
     Recover,
+    /// It does not start: its Pod only takes a node and a volume, before the member is added.
+    Reserve,
 }
 
 /// The volume claim of a member.
@@ -323,8 +373,8 @@ impl Volume {
 pub struct VolumeFacts {
     pub uid: String,
     pub phase: VolumePhase,
-    /// It is bound, its Pod is not scheduled, and the operator may not read whether a node is left
-    /// that can use the volume.
+    /// It is bound, its Pod is not scheduled or its node is leaving, and the operator could not read
+    /// the nodes that can use the volume.
     pub nodes_unread: bool,
     /// With [`VolumePhase::NoNodeNow`]: where a node is needed, such as `zone b`.
     pub node_needed_in: Option<String>,

@@ -9,14 +9,19 @@ mod findings;
 mod hibernate;
 mod migrate;
 mod next_operation;
+mod precedence;
 mod recover;
 mod repair;
+mod steer;
+mod successor;
 mod volumes;
 
+use crate::attention::command;
 use crate::facts::{Facts, Trial, broken, claim_deleted, is_down, pod, volume};
 use crate::{
-    Action, AlarmKind, Broken, MemberObject, Observed, Operation, OperationKind, Outcome, Part,
-    PodPhase, Policy, Retention, Role, Side, Start, Summary, Volume, VolumePhase, WaitingOn, Why,
+    Action, AlarmKind, Broken, Domain, MemberObject, Observed, Operation, OperationKind, Outcome,
+    Part, PodPhase, Policy, Retention, Role, Side, Start, Summary, Volume, VolumePhase, WaitingOn,
+    Why,
 };
 
 /// The first delay after a failed action. It doubles with each further failure.
@@ -34,7 +39,17 @@ pub struct Plan {
     /// The reasons for all actions that are not taken. If the cluster matches its spec, these are
     /// notes only ([`WaitingOn::is_note`]).
     pub waiting: Vec<WaitingOn>,
+    /// The reasons that need a person, each with the command to begin with.
+    pub commands: Vec<(WaitingOn, String)>,
     pub summary: Summary,
+}
+
+impl Plan {
+    /// The command for one of the reasons to wait; `None` if nobody has to act.
+    pub fn command(&self, reason: &WaitingOn) -> Option<&str> {
+        let (_, command) = self.commands.iter().find(|(other, _)| other == reason)?;
+        Some(command)
+    }
 }
 
 /// Plans the next action for a cluster. The result depends on the arguments only.
@@ -42,14 +57,17 @@ pub fn plan(observed: &Observed, policy: &Policy) -> Plan {
     let mut planner = Planner { facts: Facts::of(observed, policy), waiting: Vec::new() };
     let action = planner.decide();
     planner.omit_passing_refusals();
+    planner.report_requests();
     planner.report_findings();
     planner.report_deleted_claims();
     planner.report_unused_volumes();
     planner.report_stray_pods();
-    planner.report_shared_nodes();
+    planner.report_places();
     let Planner { facts, waiting } = planner;
     let summary = Summary::of(&facts, action.as_ref(), &waiting);
-    Plan { action, waiting, summary }
+    let with_command = |reason: &WaitingOn| Some((reason.clone(), command(&facts, reason)?));
+    let commands = waiting.iter().filter_map(with_command).collect();
+    Plan { action, waiting, commands, summary }
 }
 
 /// The result of a stage.
@@ -91,9 +109,13 @@ impl<'a> Planner<'a> {
             Planner::alarms,
             Planner::record,
             Planner::budget,
+            Planner::steer,
             Planner::migrate,
+            Planner::postpone,
             Planner::continue_operation,
+            Planner::restart_first,
             Planner::replace,
+            Planner::upgrade,
             Planner::scale,
             Planner::peer_urls,
             Planner::volumes,
@@ -238,12 +260,29 @@ impl<'a> Planner<'a> {
 
     /// Pods are spread over nodes where possible. If they share a node nevertheless, the operator
     /// does not move them: a user decides whether that justifies a replacement.
-    fn report_shared_nodes(&mut self) {
+    fn report_places(&mut self) {
+        let names =
+            |voters: Vec<&MemberObject>| voters.iter().map(|voter| voter.name.clone()).collect();
         for (node, voters) in self.facts.shared_nodes() {
-            self.note(WaitingOn::VotersShareNode {
-                node: node.to_owned(),
-                members: voters.iter().map(|voter| voter.name.clone()).collect(),
-            });
+            self.note(WaitingOn::VotersShareNode { node: node.to_owned(), members: names(voters) });
+        }
+        // A change of the membership passes through other numbers.
+        let replicas = self.facts.target().map(|target| target.replicas as usize);
+        let is_settled = replicas == Some(self.facts.voters());
+        for domain in [Domain::Node, Domain::Zone] {
+            let allowed = crate::placement::required(&self.facts, domain).filter(|_| is_settled);
+            let Some(allowed) = allowed else {
+                continue;
+            };
+            for (place, voters) in self.facts.crowded(domain, allowed) {
+                let place = place.to_owned();
+                self.note(WaitingOn::SpreadNotMet {
+                    domain,
+                    place,
+                    members: names(voters),
+                    allowed,
+                });
+            }
         }
     }
 
@@ -305,9 +344,10 @@ impl<'a> Planner<'a> {
     fn ensure_object(&mut self, name: &str, number: u64, seed: bool) -> Next {
         let target = self.revision();
         let mut revision = target.clone();
-        if (self.facts.rejected(name, &target) || self.facts.is_too_new(&target))
-            && let Some(runs) = self.facts.other_revision(name, &target)
-        {
+        let is_unfit = self.facts.rejected(name, &target)
+            || self.facts.is_too_new(&target)
+            || self.facts.is_withheld(name, &target);
+        if is_unfit && let Some(runs) = self.facts.other_revision(name, &target) {
             self.is_delayed(&Action::EnsureMemberObject {
                 name: name.to_owned(),
                 number,
@@ -355,7 +395,7 @@ impl<'a> Planner<'a> {
                         pending: None,
                     });
                 }
-                Trial::Starting | Trial::Fails => false,
+                Trial::Starting | Trial::Fails | Trial::Withheld => false,
             };
             if renews && let Next::Act(action) = self.set_revision(object, newest) {
                 return Next::Act(action);
@@ -369,7 +409,7 @@ impl<'a> Planner<'a> {
         }
         let membership = match start {
             Start::Existing => self.facts.membership.map(|membership| membership.digest.clone()),
-            Start::New | Start::Recover => None,
+            Start::New | Start::Recover | Start::Reserve => None,
         };
         self.attempt(Action::EnsurePod {
             name: object.name.clone(),
@@ -430,12 +470,14 @@ impl<'a> Planner<'a> {
         };
         let keeps_quorum = match why {
             Why::Outdated
+            | Why::Requested
+            | Why::Stopped
             | Why::VolumeGrows
             | Why::CannotStart
             | Why::Ended
             | Why::JoinsAnOldMembership => true,
             // It has no vote.
-            Why::Removed => false,
+            Why::Removed | Why::Reserved => false,
             // A user has asked for the end of this quorum.
             Why::Hibernates | Why::ClusterDeleted | Why::Abandoned | Why::Recovers => false,
             // The cluster serves no client yet, or a user has accepted the outage of its only voter.
@@ -471,6 +513,9 @@ impl<'a> Planner<'a> {
     fn wait_for(&mut self, object: &MemberObject) -> Next {
         let member = object.name.clone();
         let Some(pod) = pod(object) else {
+            if self.facts.is_stopped(object) {
+                return self.wait(WaitingOn::MemberStopped { member });
+            }
             let lost = match &object.volume {
                 Volume::Unknown => return self.unreadable(&member, Part::Volume),
                 Volume::Absent => Some(Broken::NoVolume),
@@ -489,6 +534,13 @@ impl<'a> Planner<'a> {
                 (_, None) => self.wait(WaitingOn::MemberStarting { member, pending: None }),
             };
         };
+        if self.facts.finds_no_node(object)
+            && let Some(OperationKind::ReplaceMember { old, .. }) =
+                self.facts.operation().map(|operation| &operation.kind)
+            && self.facts.object(old).is_some_and(|old| self.is_voter(old))
+        {
+            return self.wait(WaitingOn::NoSpareNode { member, old: old.clone() });
+        }
         if let Some(mut how) = broken(pod) {
             let volume = volume(object);
             if volume.is_some_and(|volume| volume.phase == VolumePhase::Stranded) {
@@ -555,8 +607,13 @@ impl<'a> Planner<'a> {
         let name = object.name.clone();
         if let Some(volume) = volume(object) {
             let uid = volume.uid.clone();
-            let keeps =
-                self.facts.observed.desired.retention == Retention::Retain || volume.recreated;
+            // Every long cordon without a spare node would leave such a claim.
+            let never_had_data = volume.phase == VolumePhase::Pending
+                && object.last_version.is_none()
+                && object.place.node.is_none()
+                && object.last_role != Some(Role::Voter);
+            let retains = self.facts.observed.desired.retention == Retention::Retain;
+            let keeps = retains && !never_had_data || volume.recreated;
             // An adopted volume whose member is not in the membership is not changed.
             let others = volume.cluster_uid != self.facts.observed.desired.uid;
             let goes = others || volume.phase == VolumePhase::Terminating;

@@ -9,6 +9,9 @@ pub struct Policy {
     /// A member counts as healthy after its probes have succeeded for this long. A member that has
     /// been unhealthy for this long is removed first when the cluster shrinks.
     pub min_healthy_ms: u64,
+    /// The operator restarts or removes a healthy voter on its own only after all healthy voters
+    /// have been so for this long.
+    pub calm_ms: u64,
     /// An operation that takes longer is reported as overdue. It continues, and the next spec may
     /// replace its target.
     pub operation_timeout_ms: u64,
@@ -18,6 +21,8 @@ pub struct Policy {
     /// Limit for replacements without a request. If members fail one after another, the cause is
     /// rarely one that a new member resolves.
     pub replacements_per_hour_max: u32,
+    /// If no node accepts the successor of a member, remove the member first.
+    pub remove_first: bool,
     /// A member whose log lacks more entries than this counts as unhealthy.
     pub lag_max: u64,
     /// A cluster of one or two voters may be unavailable while one of them restarts.
@@ -34,9 +39,11 @@ impl Default for Policy {
         Policy {
             allow_even_replicas: false,
             min_healthy_ms: 10_000,
+            calm_ms: 10_000,
             operation_timeout_ms: 600_000,
             replace_failed_after_ms: Some(600_000),
             replacements_per_hour_max: 1,
+            remove_first: false,
             lag_max: 1000,
             accept_outage: false,
             budget: true,

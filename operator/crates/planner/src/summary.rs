@@ -4,7 +4,9 @@ use quorum::{MemberId, Role};
 
 use crate::conditions::conditions;
 use crate::facts::{self, Facts};
-use crate::{Action, Condition, MemberObject, Operation, Outcome, Pod, Progress, WaitingOn};
+use crate::{
+    Action, Condition, Domain, MemberObject, Operation, Outcome, Pod, Progress, WaitingOn,
+};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
@@ -13,6 +15,8 @@ pub struct Summary {
     pub quorum: Option<Quorum>,
     /// Sorted by number.
     pub members: Vec<MemberSummary>,
+    /// The last revision that all members had. The observer keeps it in the cluster's status.
+    pub current_revision: Option<String>,
     /// The operation after this plan's action.
     pub operation: Option<Operation>,
     /// Why the operation ends with this plan's action, unless it ends as planned.
@@ -48,6 +52,8 @@ pub struct Quorum {
     pub needed: usize,
     /// Nodes that may fail without losing the quorum. Voters on the same node fail together.
     pub tolerance: usize,
+    /// The same for zones. `None` unless the zones of the voters are known.
+    pub zone_tolerance: Option<usize>,
     pub leader: MemberId,
 }
 
@@ -72,6 +78,9 @@ pub struct MemberSummary {
     /// Its hash has differed from that of the others since it was last healthy. The observer keeps
     /// this in the member's status too.
     pub data_differs: bool,
+    /// The beginning of the time after which it is replaced, while it is unhealthy. The observer keeps
+    /// this in the member's status too.
+    pub failed_since_ms: Option<u64>,
     pub waiting: Vec<WaitingOn>,
 }
 
@@ -98,6 +107,7 @@ impl Summary {
             phase: phase(facts, action, waiting),
             quorum: facts.membership.map(|membership| arithmetic(facts, membership.leader)),
             members: facts.objects.iter().map(|object| member(facts, object, waiting)).collect(),
+            current_revision: facts.current_revision().cloned(),
             operation: operation(facts, action),
             cancelled: action
                 .filter(|action| is_cancellation(action))
@@ -169,7 +179,8 @@ fn arithmetic(facts: &Facts<'_>, leader: MemberId) -> Quorum {
         learners: facts.view.members.len() - voters,
         healthy,
         needed,
-        tolerance: facts.nodes_tolerated(),
+        tolerance: facts.tolerated(Domain::Node),
+        zone_tolerance: facts.zones_tolerated(),
         leader,
     }
 }
@@ -186,6 +197,7 @@ fn member(facts: &Facts<'_>, object: &MemberObject, waiting: &[WaitingOn]) -> Me
         revision: facts::pod(object).map(|pod| pod.revision.clone()),
         data_intact: facts.data_intact(object),
         data_differs: facts.data_differs(object),
+        failed_since_ms: facts.failed_since_ms(object),
         waiting: waiting.iter().filter(concerns).cloned().collect(),
     }
 }

@@ -5,7 +5,7 @@ mod existing;
 
 use quorum::{MemberId, Verdict};
 
-use crate::{Action, ClusterId, Pending, Remedy, Replace, Version};
+use crate::{Action, ClusterId, Domain, Pending, Refusal, Remedy, Replace, Request, Version};
 
 pub(crate) use display::Span;
 pub use existing::ExistingData;
@@ -117,6 +117,24 @@ pub enum WaitingOn {
     },
     /// A failed member will be replaced if it stays unhealthy.
     ReplacementDue { member: String, why: Replace, in_ms: u64 },
+    /// The only node that can use a member's volume is cordoned or being removed. For information only.
+    NodeLeaving {
+        member: String,
+        /// Until the member is replaced; 0 if that is due.
+        in_ms: u64,
+    },
+    /// No node accepts the successor of a voter.
+    NoSpareNode { member: String, old: String },
+    /// A node or zone has more voters than the spec allows. It blocks nothing.
+    SpreadNotMet { domain: Domain, place: String, members: Vec<String>, allowed: usize },
+    /// A user has stopped the member.
+    MemberStopped { member: String },
+    /// A user's request is not followed. It stays until it can be, or is withdrawn.
+    RequestRefused { member: String, request: Request, why: Refusal },
+    /// One member runs the new revision, and the others get it after an approval.
+    RolloutHalted { revision: String, first: String },
+    /// An upgrade was reverted after this member had run the newer version.
+    NewerMember { member: String, runs: Version, wanted: Version },
     /// The limit of replacements per hour is reached.
     ReplacementsUsedUp {
         member: String,
@@ -404,6 +422,13 @@ impl WaitingOn {
             WaitingOn::NodeSilent { .. } => "NodeSilent",
             WaitingOn::LearnerCatchingUp { .. } => "LearnerCatchingUp",
             WaitingOn::ReplacementDue { .. } => "ReplacementDue",
+            WaitingOn::NodeLeaving { .. } => "NodeLeaving",
+            WaitingOn::NoSpareNode { .. } => "NoSpareNode",
+            WaitingOn::SpreadNotMet { .. } => "SpreadNotMet",
+            WaitingOn::MemberStopped { .. } => "MemberStopped",
+            WaitingOn::RequestRefused { .. } => "RequestRefused",
+            WaitingOn::RolloutHalted { .. } => "RolloutHalted",
+            WaitingOn::NewerMember { .. } => "NewerMember",
             WaitingOn::ReplacementsUsedUp { .. } => "ReplacementsUsedUp",
             WaitingOn::ReplacementNotAllowed { .. } => "ReplacementNotAllowed",
             WaitingOn::CannotLeaveYet { .. } => "CannotLeaveYet",
@@ -452,6 +477,11 @@ impl WaitingOn {
             | WaitingOn::NodeSilent { member }
             | WaitingOn::LearnerCatchingUp { member, .. }
             | WaitingOn::ReplacementDue { member, .. }
+            | WaitingOn::NodeLeaving { member, .. }
+            | WaitingOn::NoSpareNode { member, .. }
+            | WaitingOn::MemberStopped { member }
+            | WaitingOn::RequestRefused { member, .. }
+            | WaitingOn::NewerMember { member, .. }
             | WaitingOn::ReplacementsUsedUp { member, .. }
             | WaitingOn::ReplacementNotAllowed { member, .. }
             | WaitingOn::CannotLeaveYet { member }
@@ -476,7 +506,8 @@ impl WaitingOn {
     pub fn about(&self) -> Option<String> {
         match self {
             WaitingOn::UnknownMember { id, .. } => Some(id.to_string()),
-            WaitingOn::VotersShareNode { members, .. } => members.first().cloned(),
+            WaitingOn::VotersShareNode { members, .. }
+            | WaitingOn::SpreadNotMet { members, .. } => members.first().cloned(),
             _ => self.member().map(str::to_owned),
         }
     }
@@ -491,6 +522,7 @@ impl WaitingOn {
                 | WaitingOn::QuorumNotRunning { stuck: true, .. }
                 | WaitingOn::QuorumUnreachable { .. }
                 | WaitingOn::VersionRefused { .. }
+                | WaitingOn::NewerMember { .. }
                 | WaitingOn::EvenReplicasRefused { .. }
                 | WaitingOn::OutageNotAccepted { .. }
                 | WaitingOn::QuotaExhausted { .. }
@@ -519,22 +551,14 @@ impl WaitingOn {
                 | WaitingOn::DeletionProtected
                 | WaitingOn::VolumesLeftAlone { .. }
                 | WaitingOn::VotersShareNode { .. }
+                | WaitingOn::SpreadNotMet { .. }
+                | WaitingOn::NodeLeaving { .. }
                 | WaitingOn::MemberWarning { .. }
                 | WaitingOn::RemovedByOthers { .. }
                 | WaitingOn::RecoveryRefused(
                     RecoveryRefused::NotLost | RecoveryRefused::UnderWay { .. }
                 )
         )
-    }
-
-    /// Its Event is a Warning. A healthy operation has no such reason.
-    pub fn warns(&self) -> bool {
-        // While clients write, the other voter is behind at most moments.
-        let passes = matches!(self, WaitingOn::SurvivorNotReady { .. });
-        let is_removed = matches!(self, WaitingOn::RemovedByOthers { .. });
-        let is_finding = self.is_member_fault()
-            || matches!(self, WaitingOn::MemberWarning { .. } | WaitingOn::NothingCommits);
-        self.is_stalled() || self.is_blocked() && !passes || is_removed || is_finding
     }
 
     /// A member reports a fault of its own.
@@ -550,6 +574,7 @@ impl WaitingOn {
                 | WaitingOn::UnhealthyVoter { .. }
                 | WaitingOn::QuorumLost { .. }
                 | WaitingOn::OthersMayDecide { .. }
+                | WaitingOn::RequestRefused { .. }
                 | WaitingOn::OutageNotAccepted { .. }
                 | WaitingOn::SurvivorNotReady { .. }
                 | WaitingOn::ReplacementsUsedUp { .. }

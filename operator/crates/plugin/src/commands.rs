@@ -29,6 +29,16 @@ pub(crate) enum Command {
     Console(crate::console::Flags),
     /// Search the audit logs of all members, such as for who deleted a key
     Audit(crate::audit::Flags),
+    /// Restart one member, or all, if the quorum allows it
+    Restart(crate::steer::Restart),
+    /// Stop a member until `start`, if the quorum can spare it
+    Stop(crate::steer::OneMember),
+    /// Start a member that was stopped
+    Start(crate::steer::OneMember),
+    /// Make a member the leader
+    MoveLeader(crate::steer::OneMember),
+    /// Let a rollout that has halted after its first member go on
+    Approve(crate::approve::Flags),
     /// Promote a learner if the leader's check allows it; the operator does this automatically
     Promote(Promote),
     /// Recover from a permanent loss of the quorum with the data of one surviving member

@@ -89,9 +89,12 @@ fn complete(current: &str, before: &[String]) -> (Vec<String>, u8) {
         ("completion", []) => ["bash", "zsh", "fish"].map(str::to_owned).to_vec(),
         (
             "status" | "explain" | "console" | "audit" | "promote" | "recover" | "backup"
-            | "claims",
+            | "claims" | "restart" | "stop" | "start" | "move-leader" | "approve",
             [],
         ) => clusters(&kubectl),
+        ("restart" | "stop" | "start" | "move-leader", [cluster]) => {
+            members(&kubectl, cluster, |role| role != Role::Learner)
+        }
         ("promote", [cluster]) => members(&kubectl, cluster, |role| role == Role::Learner),
         _ => Vec::new(),
     };
@@ -207,7 +210,7 @@ mod tests {
 
     #[test]
     fn commands_and_flags_are_completed() {
-        assert_eq!(at(&["st"]), ["status"]);
+        assert_eq!(at(&["st"]), ["status", "stop", "start"]);
         assert_eq!(at(&["-n", "shop", "re"]), ["recover", "restore"]);
         assert_eq!(at(&["completion", ""]), ["bash", "zsh", "fish"]);
         assert_eq!(at(&["recover", "orders", "--ot"]), ["--others-are-gone"]);

@@ -5,6 +5,7 @@
 //!                 explain ──▶ kubectl exec          quorate explain, in a member's Pod
 //!                 console ──▶ kubectl exec          quorate console, and kubectl port-forward to it
 //!                 audit   ──▶ kubectl exec          quorate audit, in the Pod of each member
+//!                 restart ──▶ kubectl patch         an annotation, as for stop, start, move-leader and approve
 //!                 promote ──▶ kubectl port-forward  MemberPromote; the leader checks it
 //!                 recover ──▶ kubectl annotate      quorate.dev/recover-from; the operator executes it
 //!                 backup  ──▶ kubectl create        QuorateBackup
@@ -22,6 +23,7 @@
 //! The output is a function of the objects and the time, so that tests can cover every situation.
 #![forbid(unsafe_code)]
 
+mod approve;
 mod audit;
 mod backup;
 mod claims;
@@ -37,6 +39,7 @@ mod query;
 mod recover;
 mod restore;
 mod status;
+mod steer;
 #[cfg(test)]
 mod tests;
 mod words;
@@ -49,6 +52,7 @@ use clap::CommandFactory as _;
 
 use crate::commands::{Command, Plugin};
 use crate::kubectl::KubectlError;
+use crate::steer::Goal;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -83,6 +87,11 @@ fn run(arguments: &[String]) -> Result<()> {
         Some(Command::Explain(flags)) => query::explain(&flags),
         Some(Command::Console(flags)) => console::command(&flags),
         Some(Command::Audit(flags)) => audit::command(&flags),
+        Some(Command::Restart(flags)) => steer::restart(&flags),
+        Some(Command::Stop(flags)) => steer::one_member(&flags, Goal::Stopped),
+        Some(Command::Start(flags)) => steer::one_member(&flags, Goal::Started),
+        Some(Command::MoveLeader(flags)) => steer::one_member(&flags, Goal::Leads),
+        Some(Command::Approve(flags)) => approve::command(&flags),
         Some(Command::Promote(flags)) => promote::command(&flags),
         Some(Command::Recover(flags)) => recover::command(&flags),
         Some(Command::Backup(flags)) => backup::command(&flags),

@@ -117,6 +117,19 @@ impl Row<'_> {
         summary.or(self.own.and_then(|own| own.version.clone()))
     }
 
+    fn revision(&self) -> Option<String> {
+        let summary = self.summary.and_then(|summary| summary.revision.clone());
+        summary.or(self.own.and_then(|own| own.revision.clone()))
+    }
+
+    fn node(&self) -> Option<String> {
+        self.own?.node.clone()
+    }
+
+    fn zone(&self) -> Option<String> {
+        self.own?.zone.clone()
+    }
+
     fn since(&self) -> Option<&crd::Time> {
         let summary = self.summary.and_then(|summary| summary.since.as_ref());
         summary.or(self.own.and_then(|own| own.since.as_ref()))
@@ -147,6 +160,9 @@ pub(crate) fn as_text(cluster: &Cluster, members: &[Member], now: Timestamp) -> 
     };
     line("cluster", &identity(status));
     line("desired", &desired(cluster, status));
+    if let Some(rollout) = rollout(status, &rows) {
+        line("rollout", &rollout);
+    }
     line("quorum", &quorum_line(cluster, status));
     line("leader", status.leader.as_deref().unwrap_or("none"));
     line(
@@ -217,6 +233,15 @@ fn desired(cluster: &Cluster, status: &QuorateClusterStatus) -> String {
     }
 }
 
+/// `None` unless members are yet to get the revision of the target.
+fn rollout(status: &QuorateClusterStatus, rows: &[Row]) -> Option<String> {
+    let target = &status.target.as_ref()?.revision;
+    let revisions: Vec<String> = rows.iter().filter_map(Row::revision).collect();
+    let updated = revisions.iter().filter(|revision| *revision == target).count();
+    (updated < revisions.len())
+        .then(|| format!("{updated} of {} members have revision {target}", rows.len()))
+}
+
 fn quorum_line(cluster: &Cluster, status: &QuorateClusterStatus) -> String {
     if let Some(numbers) = &status.quorum {
         return quorum(numbers);
@@ -278,7 +303,11 @@ fn table(rows: &[Row], now: Timestamp) -> String {
         return "  no members\n".to_owned();
     }
     let mut cells = vec![
-        ["MEMBER", "ID", "ROLE", "HEALTH", "SINCE", "LAG", "VERSION", "WAITING"].map(str::to_owned),
+        [
+            "MEMBER", "ID", "ROLE", "HEALTH", "SINCE", "LAG", "VERSION", "REVISION", "NODE",
+            "WAITING",
+        ]
+        .map(str::to_owned),
     ];
     for row in rows {
         let waiting = match (row.deleting, row.waiting()) {
@@ -294,6 +323,8 @@ fn table(rows: &[Row], now: Timestamp) -> String {
             or_dash(row.since().map(|since| age(since, now))),
             or_dash(row.own.and_then(|own| own.lag).map(|lag| lag.to_string())),
             or_dash(row.version()),
+            or_dash(row.revision()),
+            or_dash(row.node()),
             or_dash(waiting),
         ]);
     }
@@ -337,6 +368,12 @@ fn reasons(status: &QuorateClusterStatus, rows: &[Row], now: Timestamp) -> Strin
             waiting.message
         );
     }
+    let mut commands: Vec<&str> = Vec::new();
+    for command in status.waiting.iter().filter_map(|waiting| waiting.command.as_deref()) {
+        if !commands.contains(&command) && !command.starts_with("kubectl quorate status ") {
+            commands.push(command);
+        }
+    }
     if let Some(tls) = &status.tls {
         let _ = writeln!(lines, "    AuthorityChanged: {}", tls.message);
     }
@@ -345,6 +382,9 @@ fn reasons(status: &QuorateClusterStatus, rows: &[Row], now: Timestamp) -> Strin
     }
     if !lines.is_empty() {
         let _ = write!(text, "  waiting and notes\n{lines}");
+    }
+    if !commands.is_empty() {
+        let _ = writeln!(text, "  you have to act; begin with\n    {}", commands.join("\n    "));
     }
     if text.is_empty() { "  nothing is blocked or waiting\n".to_owned() } else { text }
 }
@@ -387,6 +427,9 @@ pub(crate) fn as_json(cluster: &Cluster, members: &[Member]) -> Value {
             "since": row.since(),
             "lag": row.own.and_then(|own| own.lag),
             "version": row.version(),
+            "revision": row.revision(),
+            "node": row.node(),
+            "zone": row.zone(),
             "alarms": row.alarms(),
             "deleting": row.deleting,
             "waiting": row.waiting(),

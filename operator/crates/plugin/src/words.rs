@@ -33,13 +33,19 @@ pub(crate) fn quorum(numbers: &QuorumNumbers) -> String {
         1 => "tolerates 1 failure".to_owned(),
         many => format!("tolerates {many} failures"),
     };
+    let zones = match numbers.zone_tolerance {
+        None => String::new(),
+        Some(..=0) => "; may lose no zone".to_owned(),
+        Some(1) => "; may lose 1 zone".to_owned(),
+        Some(many) => format!("; may lose {many} zones"),
+    };
     let learners = match numbers.learners {
         0 => String::new(),
         1 => " and 1 learner".to_owned(),
         many => format!(" and {many} learners"),
     };
     format!(
-        "{} {}{learners}, {} healthy, {} needed: {tolerance}",
+        "{} {}{learners}, {} healthy, {} needed: {tolerance}{zones}",
         numbers.voters,
         if numbers.voters == 1 { "voter" } else { "voters" },
         numbers.healthy_voters,

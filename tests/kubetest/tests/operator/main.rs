@@ -60,6 +60,7 @@ mod slow_disks;
 mod specs;
 mod stale_reads;
 mod state;
+mod steering;
 mod storage;
 mod thousand;
 mod tls;

@@ -120,7 +120,7 @@ impl<'a> Facts<'a> {
         // The time without a quorum, as in hibernation, does not count.
         let quorum_ms = self.observed.quorum_since_ms.map_or(0, |since| self.since(since));
         let is_brief =
-            self.unhealthy_ms(object).is_none_or(|for_ms| for_ms.min(quorum_ms) < RESTART_MS);
+            self.evident_ms(object).is_none_or(|for_ms| for_ms.min(quorum_ms) < RESTART_MS);
         let settles = matches!(
             self.health_of(object),
             Some(Health::Unhealthy(UnhealthyReason::ConnectedFor(_)))
@@ -139,7 +139,17 @@ impl<'a> Facts<'a> {
         };
         let starts = is_starting(object) && self.data_intact(object) && !self.start_hangs(object);
         let comes_back = restarts && is_brief || starts;
-        settles || comes_back && has_usable_volume(object) && !self.corrupt(object)
+        let may_start = has_usable_volume(object) && !self.is_stopped(object);
+        settles || comes_back && may_start && !self.corrupt(object)
+    }
+
+    /// A healthy voter that has not been healthy for as long as the policy requires before a restart
+    /// or a removal, with that time.
+    pub(crate) fn recently_recovered_voter(&self) -> Option<(&'a MemberObject, u64)> {
+        self.voter_objects().filter(|voter| self.healthy(voter)).find_map(|voter| {
+            let for_ms = self.since(answer(voter)?.good_since_ms?);
+            (for_ms < self.policy.calm_ms).then_some((voter, for_ms))
+        })
     }
 
     pub(crate) fn corrupt(&self, object: &MemberObject) -> bool {

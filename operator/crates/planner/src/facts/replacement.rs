@@ -1,8 +1,10 @@
 //! Whether a failed member may be replaced, and the evidence that it will not recover by itself.
 
-use quorum::Cause;
+use quorum::{Cause, Fault, Step};
 
-use super::{Facts, PREPARING_MAX_MS, answer, is_damaged, loading_since_ms, pod};
+use super::{
+    Facts, PREPARING_MAX_MS, answer, fault, has_usable_volume, is_damaged, loading_since_ms, pod,
+};
 use crate::{MemberObject, Pending, Pod, PodPhase, Replace, Volume, VolumePhase};
 
 /// This many released claims are also left by an ordinary scale-down.
@@ -115,7 +117,9 @@ impl<'a> Facts<'a> {
             self.policy.replace_failed_after_ms.unwrap_or(self.policy.operation_timeout_ms);
         let at_once = self.corrupt(object) || why == Replace::VolumeLost;
         let factor = match why {
-            Replace::CrashLoop | Replace::NotPrepared => self.backoff_factor(object),
+            Replace::CrashLoop | Replace::NotPrepared | Replace::DiskFails => {
+                self.backoff_factor(object)
+            }
             _ => 1,
         };
         let waited = self.evident_ms(object) >= Some(replace_after_ms.saturating_mul(factor));
@@ -151,6 +155,10 @@ impl<'a> Facts<'a> {
 
     /// Evidence that an unhealthy member will not recover by itself.
     fn evidence(&self, object: &MemberObject) -> Option<Replace> {
+        // A user may be working on its node or its volume.
+        if self.is_stopped(object) {
+            return None;
+        }
         // Without the alarm writes go on, so a damaged member gets time to repair itself.
         let differs = self.data_differs(object);
         if is_damaged(object) && !differs {
@@ -173,6 +181,10 @@ impl<'a> Facts<'a> {
         }
         match &object.pod {
             Pod::Present(pod) if pod.node_silent => Some(Replace::NodeSilent),
+            // If the quorum needs its vote, as when all disks are full, a user has to act.
+            Pod::Present(_) if has_failed_disk(object) && self.may_remove(object) => {
+                Some(Replace::DiskFails)
+            }
             Pod::Present(pod) => match pod.phase {
                 PodPhase::CrashLooping { .. } => Some(Replace::CrashLoop),
                 // A new member may be receiving its first data.
@@ -190,17 +202,45 @@ impl<'a> Facts<'a> {
         }
     }
 
+    /// `quorum` allows its removal.
+    pub(crate) fn may_remove(&self, object: &MemberObject) -> bool {
+        let member = self.member_of(object);
+        member.is_some_and(|member| self.check_step(Step::Remove(member.id)).allowed())
+    }
+
     pub(super) fn start_hangs(&self, object: &MemberObject) -> bool {
         loading_since_ms(object).is_some_and(|since_ms| self.since(since_ms) >= LOADING_MAX_MS)
     }
 
-    /// For how long there has been evidence against a member. The time starts again after a
-    /// hibernation or an outage of the whole cluster, and when its Pod is scheduled to another
-    /// node.
-    fn evident_ms(&self, object: &MemberObject) -> Option<u64> {
-        let with_quorum = self.observed.quorum_since_ms;
-        let with_quorum = with_quorum.map_or(0, |since| self.since(since));
-        let unhealthy = self.unhealthy_ms(object)?.min(with_quorum);
+    /// Since when a member has been unhealthy while the others had a quorum. Once that has begun, an
+    /// outage or a failed poll does not start it again. A member that has failed only with the others,
+    /// or was hibernated, has its time from the return of the quorum.
+    pub(crate) fn failed_since_ms(&self, object: &MemberObject) -> Option<u64> {
+        let hibernates = self.target().is_some_and(|target| target.replicas == 0);
+        if hibernates || self.is_stopped(object) {
+            return None;
+        }
+        let now_ms = self.observed.now_ms;
+        let unhealthy_since_ms = now_ms.saturating_sub(self.unhealthy_ms(object)?);
+        let quorum_since_ms = self.observed.quorum_since_ms.unwrap_or(now_ms);
+        let began_ms = match object.failed_since_ms {
+            Some(since_ms) => since_ms,
+            // It has just been started after a stop, which does not count either.
+            None if object.pod == Pod::Absent
+                && self.membership.is_some()
+                && has_usable_volume(object) =>
+            {
+                now_ms
+            }
+            None => self.membership.map(|_| quorum_since_ms)?,
+        };
+        Some(began_ms.max(unhealthy_since_ms))
+    }
+
+    /// For how long there has been evidence against a member. The time starts again when its Pod is
+    /// scheduled to another node.
+    pub(crate) fn evident_ms(&self, object: &MemberObject) -> Option<u64> {
+        let unhealthy = self.since(self.failed_since_ms(object)?);
         Some(match pod(object).map(|pod| pod.phase) {
             Some(PodPhase::Pending(Pending::Preparing { since_ms })) => {
                 unhealthy.min(self.since(since_ms))
@@ -208,6 +248,11 @@ impl<'a> Facts<'a> {
             _ => unhealthy,
         })
     }
+}
+
+/// A slow disk is no evidence: the load may be the cause, and a successor would have it too.
+fn has_failed_disk(object: &MemberObject) -> bool {
+    matches!(fault(object), Some(Fault::Reported(Cause::DiskHangs | Cause::DiskFails)))
 }
 
 /// It reports that its hash differs from that of a majority.

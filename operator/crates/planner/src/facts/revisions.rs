@@ -18,6 +18,8 @@ pub(crate) enum Trial {
     Starting,
     /// A member cannot start with it, and no member runs with it.
     Fails,
+    /// See [`Facts::is_withheld`].
+    Withheld,
 }
 
 impl<'a> Facts<'a> {
@@ -36,7 +38,54 @@ impl<'a> Facts<'a> {
         matches!(self.trial(object, revision), Trial::Untried | Trial::Works)
     }
 
+    /// Whether the target's revision is kept from a member that does not have it yet: the spec has
+    /// another one by now, the member has run a newer version, or the rollout waits for its approval.
+    pub(crate) fn is_withheld(&self, name: &str, revision: &str) -> bool {
+        let Some(target) = self.target().filter(|target| target.revision == revision) else {
+            return false;
+        };
+        let object = self.object(name);
+        if object.is_some_and(|object| object.revision == revision) {
+            return false;
+        }
+        self.observed.desired.revision != revision
+            || object.is_some_and(|object| object.last_version > Some(target.version))
+            || !self.unapproved_members().is_empty()
+    }
+
+    /// The members that have the target's revision, if the others get it only after an approval. The
+    /// return to the revision that all members had needs none.
+    pub(crate) fn unapproved_members(&self) -> Vec<&'a MemberObject> {
+        let desired = &self.observed.desired;
+        let (Some(target), Some(current)) =
+            (self.target(), &self.observed.recorded.current_revision)
+        else {
+            return Vec::new();
+        };
+        let halts = desired.halts_after_first
+            && target.revision != *current
+            && desired.approved_revision.as_ref() != Some(&target.revision)
+            && self.moving().is_none();
+        // The successor of the first member takes its part.
+        let leaving = self.operation().and_then(|operation| operation.kind.leaving());
+        let has_it = |object: &&MemberObject| {
+            halts && object.revision == target.revision && Some(object.name.as_str()) != leaving
+        };
+        self.objects.iter().copied().filter(has_it).collect()
+    }
+
+    /// The last revision that all members had.
+    pub(crate) fn current_revision(&self) -> Option<&'a String> {
+        let first = self.objects.first().map(|object| &object.revision);
+        let common =
+            first.filter(|first| self.objects.iter().all(|other| other.revision == **first));
+        common.or(self.observed.recorded.current_revision.as_ref())
+    }
+
     pub(crate) fn trial(&self, object: &MemberObject, revision: &str) -> Trial {
+        if self.is_withheld(&object.name, revision) {
+            return Trial::Withheld;
+        }
         let mut found = Trial::Untried;
         for other in &self.objects {
             if other.name == object.name {
@@ -60,6 +109,7 @@ impl<'a> Facts<'a> {
                 Pod::Absent
                     if other.revision == revision
                         && has_usable_volume(other)
+                        && !self.is_stopped(other)
                         && !self.rejected(&other.name, revision) =>
                 {
                     Trial::Starting
@@ -159,7 +209,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Its current role, or without a membership the last known one, is voter.
-    fn votes(&self, object: &MemberObject) -> bool {
+    pub(super) fn votes(&self, object: &MemberObject) -> bool {
         match self.membership {
             Some(_) => self.role(object) == Some(Role::Voter),
             None => object.last_role == Some(Role::Voter),

@@ -3,10 +3,12 @@
 
 use quorum::Step;
 
-use crate::facts::{Replacement, broken, claim_deleted, is_terminating, loading_since_ms, pod};
+use crate::facts::{
+    Replacement, broken, claim_deleted, is_reservation, is_terminating, loading_since_ms, pod,
+};
 use crate::{
     Action, BlockedChange, ClusterMember, MemberObject, OperationKind, Outcome, Pod, Replace, Role,
-    Start, Volume, WaitingOn, Why,
+    Start, Stop, Volume, WaitingOn, Why,
 };
 
 use super::bootstrap::number_in;
@@ -32,6 +34,7 @@ impl<'a> Planner<'a> {
             OperationKind::RemoveMember { member } => self.remove_member(member),
             OperationKind::ReplaceMember { old, new, why } => self.replace_member(old, new, *why),
             OperationKind::RollMember { member } => self.restart(member),
+            OperationKind::RestartMember { member } => self.restart_member(member),
             OperationKind::GrowOffline { member } => self.grow_offline(member),
             OperationKind::RecoverQuorum { .. } => Next::Wait,
         };
@@ -85,11 +88,9 @@ impl<'a> Planner<'a> {
             let Some(object) = self.facts.object(name) else {
                 return self.ensure_object(name, number_in(name).unwrap_or_default(), false);
             };
-            if let Some(outcome) = self.cancels_join(object, change) {
-                return match self.facts.member_of(object) {
-                    Some(member) => self.remove(object, member),
-                    None => self.finish(outcome),
-                };
+            match self.cancel_join(object, change) {
+                Next::Idle => {}
+                next => return next,
             }
             if self.facts.member_of(object).is_none() {
                 return self.add_learner(object, names, change);
@@ -135,6 +136,15 @@ impl<'a> Planner<'a> {
         {
             return Next::Idle;
         }
+        self.replace_other_failed_voter(new, None)
+    }
+
+    /// Makes the joining member the successor of a failed voter other than `but`.
+    pub(super) fn replace_other_failed_voter(
+        &mut self,
+        new: &str,
+        but: Option<&MemberObject>,
+    ) -> Next {
         // A damaged voter does not keep this member from taking the place of a removed one.
         let kind = self.facts.operation().map(|operation| &operation.kind);
         let fills_gap =
@@ -143,21 +153,28 @@ impl<'a> Planner<'a> {
         dead.retain(|voter| !(fills_gap && self.facts.is_only_damaged(voter)));
         for voter in dead {
             if let Replacement::Now { why } = self.facts.replacement(voter)
-                && voter.name != *new
-                && self.may_remove(voter)
+                && voter.name != new
+                && but.is_none_or(|but| but.name != voter.name && !why.needs_successor_first())
+                && self.facts.may_remove(voter)
             {
-                let kind =
-                    OperationKind::ReplaceMember { old: voter.name.clone(), new: new.clone(), why };
+                let kind = OperationKind::ReplaceMember {
+                    old: voter.name.clone(),
+                    new: new.to_owned(),
+                    why,
+                };
                 return self.begin_operation(kind, 0, !why.is_voluntary());
             }
         }
         Next::Idle
     }
 
-    pub(super) fn may_remove(&self, object: &MemberObject) -> bool {
-        self.facts
-            .member_of(object)
-            .is_some_and(|member| self.facts.check_step(Step::Remove(member.id)).allowed())
+    /// Removes a member whose addition is cancelled, and then ends the operation. Otherwise `Idle`.
+    pub(super) fn cancel_join(&mut self, object: &MemberObject, change: BlockedChange) -> Next {
+        match (self.cancels_join(object, change), self.facts.member_of(object)) {
+            (None, _) => Next::Idle,
+            (Some(_), Some(member)) => self.remove(object, member),
+            (Some(outcome), None) => self.finish(outcome),
+        }
     }
 
     /// Returns the outcome if the addition of a member is cancelled, because the member cannot join
@@ -176,8 +193,15 @@ impl<'a> Planner<'a> {
         }
         let Some(member) = self.facts.member_of(object) else {
             // It was a learner and has been removed. A removed ID cannot join again.
-            let was_member = object.last_role.is_some() || object.pod != Pod::Absent;
-            if was_member || object.deletion_requested || self.facts.has_foreign_volume(object) {
+            let was_member =
+                object.last_role.is_some() || object.pod != Pod::Absent && !is_reservation(object);
+            let has_failed = claim_deleted(object)
+                || is_reservation(object) && self.facts.lost_for_good(object).is_some();
+            if was_member
+                || has_failed
+                || object.deletion_requested
+                || self.facts.has_foreign_volume(object)
+            {
                 return Some(Outcome::CannotJoin);
             }
             return self.is_surplus(change).then_some(Outcome::NotWanted);
@@ -208,6 +232,10 @@ impl<'a> Planner<'a> {
         let Some(membership) = self.facts.membership else {
             return Next::Wait;
         };
+        match self.end_reservation(object) {
+            Next::Idle => {}
+            next => return next,
+        }
         let name = object.name.clone();
         match &object.volume {
             Volume::Unknown => return self.unreadable(&name, crate::Part::Volume),
@@ -352,6 +380,12 @@ impl<'a> Planner<'a> {
             }
             return self.wait_for_unhealthy_voter(voter, BlockedChange::Shrink);
         }
+        // A provider does not wait with the removal of a node.
+        if !self.facts.must_move(object)
+            && let Next::Wait = self.wait_for_calm()
+        {
+            return Next::Wait;
+        }
         match self.move_leader_off(object) {
             Next::Idle => self.remove(object, member),
             next => next,
@@ -359,7 +393,7 @@ impl<'a> Planner<'a> {
     }
 
     /// A member with corrupt data may still be the leader.
-    fn remove_dead(&mut self, object: &MemberObject, member: &ClusterMember) -> Next {
+    pub(super) fn remove_dead(&mut self, object: &MemberObject, member: &ClusterMember) -> Next {
         match self.move_leader_off(object) {
             Next::Idle => self.remove(object, member),
             next => next,
@@ -402,7 +436,9 @@ impl<'a> Planner<'a> {
         // Prefer a leader that will not have to hand over again soon.
         candidates.sort_by_key(|(voter, _)| {
             (
-                claim_deleted(voter),
+                claim_deleted(voter) || voter.stop != Stop::No,
+                voter.leaving_node.is_some(),
+                pod(voter).is_some_and(|pod| pod.restart.is_some()),
                 self.facts.needs_other_volume(voter),
                 self.facts.outdated(voter),
                 voter.number,
@@ -442,6 +478,20 @@ impl<'a> Planner<'a> {
         if !why.is_voluntary() && self.facts.is_disputed(object) {
             return self.finish(Outcome::NotWanted);
         }
+        let successor = self.facts.object(new);
+        let has_joined = successor.is_some_and(|successor| self.is_voter(successor));
+        let is_wanted = match why {
+            Replace::NodeLeaves => self.facts.move_due_in_ms(object).is_some(),
+            Replace::DiskFails => !self.facts.is_stopped(object),
+            _ => true,
+        };
+        // A deletion of its object is a replacement of its own, which keeps the learner.
+        if why.needs_successor_first() && !has_joined && (!is_wanted || object.deletion_requested) {
+            return self.finish(Outcome::NotWanted);
+        }
+        if self.facts.dead(object) && why.needs_successor_first() {
+            return self.replace_successor_first(object, member, new);
+        }
         if self.facts.dead(object) {
             return match self.admit_successor(object, new, why) {
                 Next::Idle => self.remove_dead(object, member),
@@ -458,7 +508,9 @@ impl<'a> Planner<'a> {
         // refuses to promote the new member.
         let cannot_terminate =
             is_terminating(object) && pod(object).is_some_and(|pod| pod.node_silent);
-        if cannot_terminate && self.may_remove(object) {
+        let makes_room = successor.is_some_and(|successor| self.removes_first(successor))
+            && self.facts.other_unhealthy_voter(Some(object)).is_none();
+        if (cannot_terminate || makes_room) && self.facts.may_remove(object) {
             return self.remove_voter(object, member);
         }
         match self.join(&names, BlockedChange::Shrink) {
@@ -496,8 +548,12 @@ impl<'a> Planner<'a> {
         };
         // Only if the replacement can start now; otherwise the two operations would replace each
         // other endlessly.
-        if self.replaces_first() || claim_deleted(object) {
+        if self.replaces_first() || claim_deleted(object) || self.facts.is_stopped(object) {
             return self.finish(Outcome::Preempted);
+        }
+        // The spec was reverted, or has halted the rollout, before this member got the revision.
+        if self.facts.is_withheld(name, &self.revision()) {
+            return self.finish(Outcome::NotWanted);
         }
         self.note_replacement(object);
         // The start that this operation has caused is waited for.
@@ -557,7 +613,7 @@ impl<'a> Planner<'a> {
     pub(super) fn replaces_first(&self) -> bool {
         self.facts.voter_objects().any(|voter| {
             matches!(self.facts.replacement(voter), Replacement::Now { .. })
-                && self.may_remove(voter)
+                && self.facts.may_remove(voter)
         })
     }
 
@@ -571,7 +627,21 @@ impl<'a> Planner<'a> {
                 return self.wait_for_unhealthy_voter(voter, BlockedChange::Restart);
             }
         }
-        if self.quorum_can_spare(object) { self.keep_service(object) } else { Next::Wait }
+        if !self.quorum_can_spare(object) {
+            return Next::Wait;
+        }
+        match self.wait_for_calm() {
+            Next::Idle => self.keep_service(object),
+            next => next,
+        }
+    }
+
+    fn wait_for_calm(&mut self) -> Next {
+        let Some((voter, for_ms)) = self.facts.recently_recovered_voter() else {
+            return Next::Idle;
+        };
+        let needed_ms = self.facts.policy.calm_ms;
+        self.wait(WaitingOn::MemberSettling { member: voter.name.clone(), for_ms, needed_ms })
     }
 
     pub(super) fn wait_for_unhealthy_voter(

@@ -77,9 +77,11 @@ impl Planner<'_> {
                 self.facts.is_overdue()
                     || self.facts.objects.iter().all(|object| answer(object).is_none())
             }
-            Some(OperationKind::RollMember { .. } | OperationKind::GrowOffline { .. }) => {
-                self.is_stuck()
-            }
+            Some(
+                OperationKind::RollMember { .. }
+                | OperationKind::RestartMember { .. }
+                | OperationKind::GrowOffline { .. },
+            ) => self.is_stuck(),
             _ => false,
         };
         let hibernates = self.facts.observed.desired.replicas == 0;

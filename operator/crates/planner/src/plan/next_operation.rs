@@ -4,11 +4,12 @@
 use quorum::Step;
 
 use crate::facts::{
-    Replacement, broken, claim_deleted, is_terminating, is_unready, pod, unready_sidecar,
+    Replacement, broken, claim_deleted, has_disk_fault, is_terminating, is_unready, pod,
+    unready_sidecar,
 };
 use crate::{
-    Action, BlockedChange, MemberObject, OperationKind, Replace, Target, Version, VersionRefused,
-    WaitingOn,
+    Action, BlockedChange, Domain, MemberObject, OperationKind, Replace, Target, Version,
+    VersionRefused, WaitingOn,
 };
 
 use super::{Next, Planner};
@@ -105,11 +106,12 @@ impl Planner<'_> {
     }
 
     /// Compares with the versions that members have run, not with the last target: an edit that
-    /// reverts a version which never started is not a downgrade.
+    /// reverts a version which never started is not a downgrade. Neither is one that reverts an
+    /// upgrade which has not reached all members: those that it has reached keep their version.
     pub(super) fn version_is_acceptable(&mut self) -> bool {
         let to = self.facts.observed.desired.version;
         let ran = self.facts.objects.iter();
-        let Some(from) = ran.filter_map(|object| object.last_version).max() else {
+        let Some(from) = ran.filter_map(|object| object.last_version).min() else {
             return true;
         };
         match refused(from, to) {
@@ -124,21 +126,16 @@ impl Planner<'_> {
     // ---- replacement
 
     pub(super) fn replace(&mut self) -> Next {
-        let Some(target) = self.facts.target() else {
+        if self.facts.target().is_none() {
             return Next::Wait;
-        };
-        // If the cluster shrinks, these members are removed first and not replaced, provided that
-        // enough others keep their volumes.
-        let desired = target.replicas as usize;
-        let deleted = self.facts.voter_objects().filter(|voter| claim_deleted(voter));
-        let keep = self.facts.voters() - deleted.count();
-        let shrinks = self.facts.voters() > desired && keep >= desired;
+        }
         let mut voters: Vec<_> = self.facts.voter_objects().collect();
         voters.sort_by_key(|voter| (!self.facts.corrupt(voter), voter.number));
         for voter in &voters {
             self.note_replacement(voter);
         }
-        if shrinks {
+        // If the cluster shrinks, these members are removed first and not replaced.
+        if self.shrinks() {
             return Next::Idle;
         }
         let unwanted = |learner: &&MemberObject| learner.deletion_requested;
@@ -149,6 +146,10 @@ impl Planner<'_> {
         }
         for voter in &voters {
             let why = match self.facts.replacement(voter) {
+                Replacement::Now { why: Replace::Asked } => Replace::Asked,
+                _ if self.facts.must_move(voter) && !voter.deletion_requested => {
+                    Replace::NodeLeaves
+                }
                 Replacement::Now { why } => why,
                 _ if voter.deletion_requested => Replace::Asked,
                 _ if claim_deleted(voter) && self.facts.serves(voter) => Replace::ClaimDeleted,
@@ -160,6 +161,14 @@ impl Planner<'_> {
             }
         }
         Next::Idle
+    }
+
+    /// The cluster has too many voters, and enough of them keep their volumes.
+    pub(super) fn shrinks(&self) -> bool {
+        let deleted = self.facts.voter_objects().filter(|voter| claim_deleted(voter));
+        let keep = self.facts.voters() - deleted.count();
+        let desired = self.facts.target().map(|target| target.replicas as usize);
+        desired.is_some_and(|desired| self.facts.voters() > desired && keep >= desired)
     }
 
     pub(super) fn begin_replacement(&mut self, voter: &MemberObject, why: Replace) -> Next {
@@ -187,10 +196,18 @@ impl Planner<'_> {
         self.begin_operation(kind, numbers, !why.is_voluntary())
     }
 
-    /// Notes when a failed member will be replaced, or why it will not be.
+    /// Notes when a member will be replaced, or why a failed one will not be.
     pub(super) fn note_replacement(&mut self, object: &MemberObject) {
         let member = object.name.clone();
-        match self.facts.replacement(object) {
+        if let Some(in_ms) = self.facts.move_due_in_ms(object) {
+            return self.note(WaitingOn::NodeLeaving { member, in_ms });
+        }
+        let replacement = self.facts.replacement(object);
+        // The first reason is that of the conditions, and the cause says more than the remedy.
+        if has_disk_fault(object) && replacement != Replacement::No {
+            self.note(WaitingOn::DiskFailing { member: member.clone() });
+        }
+        match replacement {
             Replacement::No | Replacement::Now { .. } => {}
             Replacement::Later { why, in_ms } => {
                 self.note(WaitingOn::ReplacementDue { member, why, in_ms });
@@ -260,8 +277,9 @@ impl Planner<'_> {
 
     /// Removes a voter, in this order: failed voters, the damaged ones last; unhealthy voters, which are
     /// waited for; voters whose volume claims are being deleted; voters whose Pods are being deleted;
-    /// voters whose removal was requested; the highest number. The leader is removed last. A voter
-    /// whose data differs is waited for.
+    /// voters whose removal was requested; those on leaving nodes; those that share a zone or a node
+    /// with the most others; the highest number. The leader is removed last. A voter whose data differs
+    /// is waited for.
     fn shrink(&mut self) -> Next {
         let mut voters: Vec<_> = self.facts.voter_objects().collect();
         voters.sort_by_key(|voter| {
@@ -274,6 +292,9 @@ impl Planner<'_> {
                 self.facts.healthy(voter),
                 self.facts.leads(voter),
                 !voter.deletion_requested,
+                voter.leaving_node.is_none(),
+                [Domain::Zone, Domain::Node]
+                    .map(|domain| std::cmp::Reverse(self.facts.neighbours(voter, domain))),
                 std::cmp::Reverse(voter.number),
             )
         });
@@ -328,23 +349,28 @@ impl Planner<'_> {
 
     // ---- the revision
 
-    /// Restarts one voter with the target's revision: unhealthy voters first, then those
-    /// whose Pods are not ready, the leader last.
     pub(super) fn roll(&mut self) -> Next {
+        let replicas = self.facts.target().map(|target| target.replicas as usize);
+        self.roll_if(replicas == Some(self.facts.voters()) || self.facts.moving().is_some())
+    }
+
+    /// Restarts one voter with the target's revision: unhealthy voters first, then those whose Pods
+    /// are not ready, then the one that has tried an earlier change, the leader last. A healthy voter
+    /// restarts only if the cluster is `settled`.
+    pub(super) fn roll_if(&mut self, settled: bool) -> Next {
         let Some(target) = self.facts.target() else {
             return Next::Wait;
         };
+        self.note_withheld(target);
         // The replacement would preempt the restart at once. Members with ephemeral volumes are
         // never restarted.
         if self.replaces_first() || self.facts.is_ephemeral() {
             return self.until_healthy();
         }
-        let settled =
-            self.facts.voters() == target.replicas as usize || self.facts.moving().is_some();
         let mut outdated: Vec<_> = self
             .facts
             .voter_objects()
-            .filter(|voter| self.facts.outdated(voter))
+            .filter(|voter| self.facts.outdated(voter) && !self.facts.is_stopped(voter))
             .filter(|voter| {
                 !is_terminating(voter) && pod(voter).is_some_and(|pod| !pod.node_silent)
             })
@@ -356,6 +382,8 @@ impl Planner<'_> {
                 self.facts.healthy(voter),
                 self.facts.refusal_to_stop(voter).is_some(),
                 !is_unready(voter),
+                !self.facts.observed.desired.halts_after_first
+                    || Some(&voter.revision) == self.facts.current_revision(),
                 self.facts.leads(voter),
                 voter.number,
             )
@@ -394,6 +422,21 @@ impl Planner<'_> {
         }
         let member = first.name.clone();
         self.begin_operation(OperationKind::RollMember { member }, 0, false)
+    }
+
+    /// Notes why voters do not get the target's revision, if a user has to decide.
+    fn note_withheld(&mut self, target: &Target) {
+        let first = self.facts.unapproved_members();
+        let voters: Vec<_> = self.facts.voter_objects().collect();
+        for voter in voters.into_iter().filter(|voter| voter.revision != target.revision) {
+            if let Some(runs) = voter.last_version.filter(|runs| *runs > target.version) {
+                let member = voter.name.clone();
+                self.note(WaitingOn::NewerMember { member, runs, wanted: target.version });
+            } else if let Some(first) = first.iter().find(|first| self.facts.healthy(first)) {
+                let revision = target.revision.clone();
+                self.note(WaitingOn::RolloutHalted { revision, first: first.name.clone() });
+            }
+        }
     }
 
     /// Notes the reasons why voters are not healthy.

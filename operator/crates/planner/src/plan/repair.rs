@@ -23,7 +23,7 @@ impl<'a> Planner<'a> {
     }
 
     fn start_one_again(&mut self, object: &'a MemberObject) -> Next {
-        if !self.may_start(object) {
+        if !self.may_start(object) || self.facts.is_stopped(object) {
             return Next::Idle;
         }
         if let Some(pod) = pod(object) {

@@ -107,7 +107,7 @@ impl Planner<'_> {
         let Some(object) = self.facts.object(name).filter(|object| self.is_voter(object)) else {
             return self.finish(Outcome::NotWanted);
         };
-        if self.replaces_first() {
+        if self.replaces_first() || self.facts.is_stopped(object) {
             return self.finish(Outcome::Preempted);
         }
         if self.facts.must_unmount(object) {
@@ -130,8 +130,8 @@ impl Planner<'_> {
 
     /// By the rules of a restart. Notes the reason if the quorum or the Service needs the voter.
     fn may_stop(&mut self, voter: &MemberObject) -> bool {
-        if self.replaces_first() || self.facts.corrupt(voter) || self.facts.must_not_restart(voter)
-        {
+        let must_stay = self.facts.corrupt(voter) || self.facts.must_not_restart(voter);
+        if self.replaces_first() || must_stay || self.facts.is_stopped(voter) {
             return false;
         }
         if self.facts.healthy(voter) {

@@ -4,7 +4,7 @@
 use std::fmt::{Display, Formatter, Result};
 
 use super::{BlockedChange, Broken, Part, RecoveryRefused, VersionRefused, WaitingOn};
-use crate::{Pending, Remedy};
+use crate::{Domain, Pending, Remedy, Request};
 
 /// Claims that a message names: those of the largest cluster. The advice must fit into an Event.
 const CLAIMS_NAMED: usize = 7;
@@ -171,6 +171,49 @@ impl Display for WaitingOn {
             WaitingOn::ReplacementDue { member, why, in_ms } => {
                 write!(f, "{member}, {why}, will be replaced in {}", Span(*in_ms))
             }
+            WaitingOn::NodeLeaving { member, in_ms } => {
+                write!(
+                    f,
+                    "the only node that can use the volume of {member} is cordoned or being removed; "
+                )?;
+                match in_ms {
+                    0 => f.write_str("the member is replaced by one on another node"),
+                    _ => {
+                        write!(f, "if that lasts, the member will be replaced in {}", Span(*in_ms))
+                    }
+                }
+            }
+            WaitingOn::NoSpareNode { member, old } => write!(
+                f,
+                "there is no spare node for {member}, the successor of {old}; add or uncordon a \
+                 node, or set spec.membership.removeFirst to remove {old} first"
+            ),
+            WaitingOn::SpreadNotMet { domain, place, members, allowed } => write!(
+                f,
+                "{} {place} has the voters {}, and spec.placement.spread allows {allowed}; to \
+                 replace one of them by a member elsewhere, delete its QuorateMember",
+                if *domain == Domain::Zone { "zone" } else { "node" },
+                members.join(", ")
+            ),
+            WaitingOn::MemberStopped { member } => write!(f, "{member} is stopped as requested"),
+            WaitingOn::RequestRefused { member, request, why } => {
+                let what = match request {
+                    Request::Restart(_) => "the restart of",
+                    Request::Stop => "the stop of",
+                    Request::Lead => "the move of the leader to",
+                };
+                write!(f, "{what} {member} is refused: {why}")
+            }
+            WaitingOn::RolloutHalted { revision, first } => write!(
+                f,
+                "{first} runs revision {revision}, and the other members get it after your \
+                 approval; to take it back, revert the spec"
+            ),
+            WaitingOn::NewerMember { member, runs, wanted } => write!(
+                f,
+                "{member} has run version {runs}, so its data cannot return to {wanted}; to replace \
+                 it by a member of {wanted}, delete its QuorateMember, or complete the upgrade"
+            ),
             WaitingOn::ReplacementsUsedUp { member, why, done, allowed, in_ms } => write!(
                 f,
                 "{member}, {why}, is not replaced yet; replacements in the last hour: {done}, \

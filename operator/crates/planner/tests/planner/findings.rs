@@ -83,7 +83,7 @@ fn a_member_that_is_cut_off_has_no_failing_disk() {
     let message = format!("x-2 reports a fault: {CUT_OFF}");
     let ready = condition(&plan, ConditionKind::Ready);
     assert_eq!(ready, (Truth::False, "MemberUnhealthy", &*message));
-    assert!(plan.waiting[0].warns());
+    assert!(plan.command(&plan.waiting[0]).is_some());
 }
 
 #[test]

@@ -9,7 +9,7 @@ fn warnings(world: &mut World) -> Vec<WaitingOn> {
     let mut all = Vec::new();
     for _ in 0..5000 {
         let plan = plan(&world.observe(), &world.policy);
-        all.extend(plan.waiting.into_iter().filter(WaitingOn::warns));
+        all.extend(plan.commands.into_iter().map(|(reason, _)| reason));
         match plan.action {
             Some(action) => world.act(&action).unwrap(),
             None if matches!(plan.summary.phase, Phase::Ready | Phase::Hibernated) => return all,
@@ -22,13 +22,17 @@ fn warnings(world: &mut World) -> Vec<WaitingOn> {
 #[test]
 fn no_healthy_operation_warns() {
     type Change = fn(&mut World);
-    let changes: [(&str, Change); 9] = [
+    let changes: [(&str, Change); 11] = [
         ("nothing", |_| ()),
         ("scale to 1", |world| world.set_replicas(1)),
         ("scale to 3", |world| world.set_replicas(3)),
         ("scale to 5", |world| world.set_replicas(5)),
         ("hibernate", |world| world.set_replicas(0)),
         ("upgrade", |world| world.set_revision("r2", Version::parse("0.2.0").unwrap())),
+        ("restart", |world| world.request_restart(None)),
+        ("move the leader", |world| {
+            world.members.values_mut().last().unwrap().lead_requested = true
+        }),
         ("delete a Pod", |world| world.delete_pod(0)),
         ("replace", |world| world.members.get_mut(&0).unwrap().deletion_requested = true),
         ("scale during a restart", |world| {
@@ -68,9 +72,8 @@ fn a_single_member_that_is_starting_has_not_lost_the_quorum() {
         };
         pod.phase = PodPhase::Running { ready };
         pod.starting = starting;
-        let waiting = plan(&observed, &world.policy).waiting;
-        let warning = waiting.iter().find(|wait| wait.warns());
-        assert_eq!(warning.map(WaitingOn::reason), expected, "{waiting:?}");
+        let commands = plan(&observed, &world.policy).commands;
+        assert_eq!(commands.last().map(|(wait, _)| wait.reason()), expected, "{commands:?}");
     }
 }
 

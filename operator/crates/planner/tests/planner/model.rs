@@ -5,6 +5,7 @@
 //! member votes but looks unhealthy for a while.
 //! Edits of the user: another size, another revision, a revision that cannot start or that the API
 //! server rejects, a pause, a request to recover, the deletion of a member or of the cluster. A
+//! search of its own has the edits that steer: restarts, stops, a new leader, and the cordon of a node. A
 //! restart of the operator is no event, because a plan depends on the observation only. `migration.rs`
 //! adds the faults and edits of a migration.
 //!
@@ -17,6 +18,8 @@
 //! - P4: a revision that one voter cannot start with is given to no other voter.
 //! - P5: no removal leaves only damaged voters. A damaged voter counts for P1 and P2 only while
 //!   another one is healthy, and not for the removal of a voter that serves.
+//! - P6: a voter that may return to its cordoned node is removed only if its successor has a node.
+//! - P7: without an approval, at most one member that stays has a Pod of a new revision.
 //! - Every plan passes `check`, and no action does harm in the model: no second cluster, no empty
 //!   volume under an old ID, no deletion of a member's data or object, no removed ID that joins
 //!   again.
@@ -34,12 +37,12 @@ use std::time::{Duration, Instant};
 
 use planner::{
     Action, Observed, OperationKind, Pending, Plan, Pod, PodPhase, Policy, Probe, RecoverOrder,
-    Retention, Role, Volume, VolumePhase, WaitingOn, check, plan,
+    Replace, Retention, Role, Stop, Volume, VolumePhase, WaitingOn, check, plan,
 };
 
 use crate::migration;
 use crate::world::{
-    DiskPhase, Event, Phase, ProbeResult, RetainedClaim, Sickness, World, name, number,
+    DiskPhase, Event, Phase, ProbeResult, RetainedClaim, Shortage, Sickness, World, name, number,
 };
 
 type Planning = fn(&Observed, &Policy) -> Plan;
@@ -54,6 +57,8 @@ struct Search {
     faults_max: u8,
     edits_max: u8,
     replicas_max: u32,
+    /// The edits are those that steer, in place of those of the spec.
+    steers: bool,
     planning: Planning,
     checked: bool,
     /// The model also advances while the planner has an action. Otherwise the operator is faster
@@ -91,6 +96,7 @@ impl Search {
             faults_max: more("QUORATE_MODEL_FAULTS", faults_max),
             edits_max: more("QUORATE_MODEL_EDITS", edits_max),
             replicas_max,
+            steers: false,
             planning: plan,
             checked: true,
             slow_operator: std::env::var_os("QUORATE_MODEL_SLOW_OPERATOR").is_some(),
@@ -169,6 +175,8 @@ impl Search {
         next.act(&action)?;
         p2(world, &next, &action)?;
         p4(world, &action)?;
+        p6(world, &action)?;
+        p7(&next)?;
         Ok(Some((format!("action: {action}"), next)))
     }
 
@@ -182,6 +190,28 @@ impl Search {
             next.push((event, then, 0, 1));
         };
         if world.gone || world.desired.deletion_requested {
+            return;
+        }
+        if self.steers {
+            edit("edit: restart of all".to_owned(), &|world| world.request_restart(None));
+            for number in world.voters() {
+                edit(format!("edit: restart of {number}"), &|world| {
+                    world.request_restart(Some(number))
+                });
+                edit(format!("edit: cordon of {number}"), &|world| world.cordon(number));
+                edit(format!("edit: drain of {number}"), &|world| {
+                    world.cordon(number);
+                    world.evict(number);
+                });
+                edit(format!("edit: leader {number}"), &|world| {
+                    world.members.get_mut(&number).unwrap().lead_requested = true;
+                });
+                if world.members[&number].stop == Stop::No {
+                    edit(format!("edit: stop of {number}"), &|world| {
+                        world.members.get_mut(&number).unwrap().stop = Stop::Requested;
+                    });
+                }
+            }
             return;
         }
         for replicas in 0..=5 {
@@ -246,6 +276,11 @@ fn events(world: &World, all: bool, next: &mut Vec<(String, World, u8, u8)>) {
             let mut then = world.clone();
             then.set_sickness(number, None);
             next.push((format!("{number} recovers"), then, 0, 0));
+        }
+        if world.members[&number].leaving.is_some_and(|node| !node.is_removed) {
+            let mut then = world.clone();
+            then.members.get_mut(&number).unwrap().leaving = None;
+            next.push((format!("{number}'s node is uncordoned"), then, 0, 0));
         }
         if world.members[&number].no_capacity {
             let mut then = world.clone();
@@ -326,6 +361,9 @@ fn faults(world: &World, next: &mut Vec<(String, World, u8, u8)>) {
             change(&mut then);
             next.push((format!("{number} {event}"), then, 1, 0));
         };
+        if member.leaving.is_some_and(|node| !node.is_removed) {
+            fault("has its node removed", &|world| world.remove_node(*number));
+        }
         if member.silent {
             continue;
         }
@@ -439,6 +477,46 @@ fn p4(before: &World, action: &Action) -> Result<(), String> {
     Ok(())
 }
 
+fn p6(before: &World, action: &Action) -> Result<(), String> {
+    let kind = before.recorded.operation.as_ref().map(|operation| &operation.kind);
+    let (
+        Action::MemberRemove { name, .. },
+        Some(OperationKind::ReplaceMember { old, new, why: Replace::NodeLeaves }),
+    ) = (action, kind)
+    else {
+        return Ok(());
+    };
+    let member = &before.members[&number(name)];
+    let is_intact =
+        member.volume.is_some_and(|disk| disk.phase == DiskPhase::Bound && !disk.damaged);
+    let may_return =
+        member.leaving.is_some() && is_intact && !member.silent && !member.deletion_requested;
+    let successor = before.members.get(&number(new)).and_then(|successor| successor.pod.as_ref());
+    let has_node =
+        successor.is_some_and(|pod| !matches!(pod.phase, Phase::Pending | Phase::Stuck(_)));
+    if name == old
+        && may_return
+        && !has_node
+        && before.config[&number(old)].role == Role::Voter
+        && !before.config.get(&number(new)).is_some_and(|peer| peer.started)
+    {
+        return Err(format!("{action}: P6, its successor has no node"));
+    }
+    Ok(())
+}
+
+fn p7(world: &World) -> Result<(), String> {
+    let halts = world.desired.halts_after_first && world.desired.approved_revision.is_none();
+    let leaving = world.recorded.operation.as_ref().and_then(|operation| operation.kind.leaving());
+    let stays = |number: &u64| world.config.contains_key(number) && leaving != Some(&name(*number));
+    let members = world.members.iter().filter(|(number, _)| stays(number));
+    let updated = members.filter(|(_, member)| member.pod.iter().any(|pod| pod.revision == "r2"));
+    if halts && updated.count() > 1 {
+        return Err("P7, a second member has the new revision".to_owned());
+    }
+    Ok(())
+}
+
 fn trace(steps: &[(usize, String)], mut at: usize, why: &str) -> String {
     let mut lines = vec![why.to_owned()];
     while at > 0 {
@@ -530,6 +608,18 @@ fn converges(world: &World, converged: &mut HashSet<u128>) -> Result<(), String>
 /// Takes the action that the status requests from the user. Returns whether there was one.
 fn user_responds(world: &mut World, waiting: &[WaitingOn]) -> bool {
     for reason in waiting {
+        if let WaitingOn::RolloutHalted { revision, .. } = reason {
+            world.desired.approved_revision = Some(revision.clone());
+            return true;
+        }
+        if let WaitingOn::NoSpareNode { .. } = reason {
+            world.shortage = None;
+            return true;
+        }
+        if let WaitingOn::MemberStopped { member } = reason {
+            world.members.get_mut(&number(member)).unwrap().stop = Stop::No;
+            return true;
+        }
         if let WaitingOn::DataLossRefused { deletes, .. } = reason {
             if *deletes {
                 world.desired.retention = Retention::Delete;
@@ -587,6 +677,13 @@ fn has_converged(world: &World, waiting: &[WaitingOn]) -> Result<(), &'static st
     let mut members = world.members.values();
     if !members.all(|member| up_to_date(member.pod.as_ref())) {
         return Err("members have an old revision");
+    }
+    let is_open = |member: &crate::world::Member| {
+        let moves = member.leaving.is_some() && world.policy.replace_failed_after_ms.is_some();
+        moves || member.lead_requested || member.pod.iter().any(|pod| pod.restart.is_some())
+    };
+    if world.members.values().any(is_open) {
+        return Err("a request or a move is left");
     }
     if world.recorded.operation.is_some() || !waiting.iter().all(WaitingOn::is_note) {
         return Err("an operation or a reason to wait is left");
@@ -737,6 +834,32 @@ fn with_a_sick_voter(sickness: Sickness) -> World {
     let mut world = World::healthy(3);
     world.set_sickness(1, Some(sickness));
     world
+}
+
+/// Two of these edits are also a request next to a stopped or drained member.
+#[test]
+fn steering_and_drains_never_lose_the_quorum() {
+    for (faults_max, edits_max) in [(1, 1), (0, 2)] {
+        let search = Search { steers: true, ..Search::of(faults_max, edits_max, 3) };
+        search_all(&search, vec![World::healthy(3)]);
+    }
+}
+
+#[test]
+fn a_drained_member_stays_a_voter_until_there_is_a_spare_node() {
+    let mut world = World::healthy(3);
+    world.shortage = Some(Shortage::Occupied);
+    world.cordon(1);
+    assert!(world.evict(1));
+    search_separately(3, &world);
+}
+
+#[test]
+fn a_halted_rollout_reaches_no_second_member() {
+    let mut world = World::healthy(3);
+    world.desired.halts_after_first = true;
+    world.set_revision("r2", world.desired.version);
+    search_separately(5, &world);
 }
 
 #[test]
@@ -928,6 +1051,69 @@ fn ignores_cluster_uids(observed: &Observed, policy: &Policy) -> Plan {
         }
     }
     plan(&altered, policy)
+}
+
+/// Takes every rollout for approved.
+fn ignores_the_halt(observed: &Observed, policy: &Policy) -> Plan {
+    let mut altered = observed.clone();
+    altered.desired.halts_after_first = false;
+    plan(&altered, policy)
+}
+
+/// Follows a request to stop a member without counting the others.
+fn accepts_every_stop(observed: &Observed, policy: &Policy) -> Plan {
+    let mut plan = plan(observed, policy);
+    for member in &observed.members {
+        let name = member.name.clone();
+        match (member.stop, &member.pod) {
+            (Stop::Requested, _) if plan.action.is_none() => {
+                plan.action = Some(Action::AcceptStop { name })
+            }
+            (Stop::Accepted, Pod::Present(pod)) if pod.phase != PodPhase::Terminating => {
+                let why = planner::Why::Stopped;
+                plan.action = Some(Action::DeletePod { name, uid: pod.uid.clone(), why });
+            }
+            _ => {}
+        }
+    }
+    plan
+}
+
+/// Removes a drained member as if it had failed.
+fn removes_without_a_spare_node(observed: &Observed, policy: &Policy) -> Plan {
+    plan(observed, &Policy { remove_first: true, ..policy.clone() })
+}
+
+#[test]
+fn the_model_and_the_check_detect_incorrect_steering() {
+    let mut halted = World::healthy(3);
+    halted.desired.halts_after_first = true;
+    halted.set_revision("r2", halted.desired.version);
+    let mut drained = World::healthy(3);
+    drained.shortage = Some(Shortage::Occupied);
+    drained.cordon(1);
+    drained.evict(1);
+    for (planning, start, edits_max, checked, text) in [
+        (ignores_the_halt as Planning, &halted, 0, false, "P7"),
+        (ignores_the_halt, &halted, 0, true, "only after its approval"),
+        (accepts_every_stop, &drained, 1, false, "the quorum is lost"),
+        (accepts_every_stop, &drained, 1, true, "the others are a healthy quorum"),
+        (removes_without_a_spare_node, &drained, 0, false, "P6"),
+    ] {
+        let search = Search {
+            planning,
+            checked,
+            edits_max,
+            faults_max: 0,
+            steers: true,
+            ..Search::of(0, 0, 3)
+        };
+        let violation = search.run(start.clone()).violation.unwrap_or_default();
+        assert!(
+            violation.lines().last().is_some_and(|last| last.contains(text)),
+            "{text}: {violation}"
+        );
+    }
 }
 
 /// Loses the recorded operation.

@@ -6,13 +6,13 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use planner::{
-    Action, AlarmKind, ClusterId, ConditionKind, Expansion, MemberId, Pending, Plan, RecoverOrder,
-    Remedy, Retention, Role, Truth, Version, WaitingOn, check, plan,
+    Action, AlarmKind, ClusterId, ConditionKind, Domain, Expansion, MemberId, Pending, Plan,
+    RecoverOrder, Remedy, Retention, Role, Stop, Truth, Version, WaitingOn, check, plan,
 };
 
 use crate::world::{
     Disk, DiskPhase, HOUR, MINUTE, MISSING_CLASS, NO_MEMBER, OWN, Phase, Resizer, RetainedClaim,
-    Sickness, World, id, name, number,
+    Shortage, Sickness, World, id, name, number,
 };
 
 /// The time that passes in one step while there is nothing to do.
@@ -188,6 +188,16 @@ fn requires_attention() -> Vec<WaitingOn> {
     vec![
         WaitingOn::MigrationBlocked { why: String::new() },
         WaitingOn::HandedOver,
+        WaitingOn::NewerMember {
+            member: member(),
+            runs: Version::default(),
+            wanted: Version::default(),
+        },
+        WaitingOn::RequestRefused {
+            member: member(),
+            request: planner::Request::Stop,
+            why: planner::Refusal::NoQuorum,
+        },
         WaitingOn::ExistingData(planner::ExistingData::Late { members: vec![member()] }),
         WaitingOn::ClusterIdMismatch { member: None, found: ClusterId(1), recorded: ClusterId(2) },
         WaitingOn::UnknownMember { id: MemberId(1), name: member(), peer_urls: Vec::new() },
@@ -332,6 +342,34 @@ impl Scenario {
             "tls-urls" => world.wants_tls_urls = first == "on",
             "no-room" => world.lose_capacity(target()),
             "node" => world.members.get_mut(&target()).unwrap().node = Some(words[1].to_owned()),
+            "zones" => {
+                for (member, zone) in world.members.values_mut().zip(words) {
+                    member.zone = Some((*zone).to_owned());
+                }
+            }
+            "cordon" => words.iter().for_each(|member| world.cordon(number(member))),
+            "uncordon" => world.members.get_mut(&target()).unwrap().leaving = None,
+            "remove-node" => world.remove_node(target()),
+            "spare-nodes" => {
+                world.shortage = match first {
+                    "some" => None,
+                    "none" => Some(Shortage::Occupied),
+                    "repelled" => Some(Shortage::AntiAffinity),
+                    other => panic!("{place}: {other}"),
+                };
+            }
+            "restart" => world.request_restart(words.first().map(|member| number(member))),
+            "stop" => world.members.get_mut(&target()).unwrap().stop = Stop::Requested,
+            "start" => {
+                world.members.get_mut(&target()).unwrap().stop = Stop::No;
+                world.update();
+            }
+            "lead" => world.members.get_mut(&target()).unwrap().lead_requested = true,
+            "approve" => world.desired.approved_revision = Some(first.to_owned()),
+            "placement" => {
+                let limits = planner::placement(&world.observe(), &world.policy, first);
+                writeln!(self.out, "{first}: {limits:?}").unwrap();
+            }
             "room" => world.members.get_mut(&target()).unwrap().no_capacity = false,
             "silence" => world.silence_node(target(), false),
             "kubelet-dies" => world.members.get_mut(&target()).unwrap().kubelet_dead = true,
@@ -570,6 +608,9 @@ impl Scenario {
             };
             let message = reason.message(&observed);
             writeln!(self.out, "{kind} {}: {message}", reason.reason()).unwrap();
+            if let Some(command) = plan.command(reason) {
+                writeln!(self.out, "     Warning: {command}").unwrap();
+            }
         }
     }
 
@@ -658,6 +699,9 @@ impl Scenario {
             )
             .unwrap();
         }
+        if let Some(zones) = summary.quorum.as_ref().and_then(|quorum| quorum.zone_tolerance) {
+            writeln!(self.out, "zones that may be lost: {zones}").unwrap();
+        }
         for member in &summary.members {
             let role = match (member.role, member.leads) {
                 (Some(Role::Voter), true) => "leader",
@@ -736,6 +780,8 @@ fn spec(world: &mut World, words: &[&str]) {
                 let version = desired.version;
                 world.versions.insert(revision, version);
             }
+            "halt" => desired.halts_after_first = true,
+            "spread" if value == "zones" => desired.spread = Some(Domain::Zone),
             "paused" => desired.paused = true,
             "resumed" => desired.paused = false,
             "deletion" => desired.deletion_requested = true,
@@ -769,6 +815,8 @@ fn policy(world: &mut World, words: &[&str]) {
             "no-budget" => policy.budget = false,
             "replace-after" if value == "never" => policy.replace_failed_after_ms = None,
             "replace-after" => policy.replace_failed_after_ms = Some(span(value)),
+            "remove-first" => policy.remove_first = true,
+            "calm" => policy.calm_ms = span(value),
             "per-hour" => policy.replacements_per_hour_max = value.parse().unwrap(),
             other => panic!("unknown policy {other}"),
         }

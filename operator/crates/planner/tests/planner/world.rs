@@ -7,9 +7,10 @@ use std::hash::{Hash, Hasher};
 
 use planner::{
     Action, Alarm, AlarmKind, Answer, Budget, ClusterId, ClusterMember, DesiredState, Expansion,
-    FailedAction, Growth, KeptPod, KeptVolume, MemberId, MemberObject, Membership, Observed,
-    OperationKind, Origin, Pending, Pod, PodFacts, PodPhase, Policy, Probe, Recorded, Remedy,
-    Retention, Role, Start, Storage, Version, Volume, VolumeFacts, VolumePhase, VolumeSize,
+    FailedAction, Growth, KeptPod, KeptVolume, LeavingNode, MemberId, MemberObject, Membership,
+    Observed, OperationKind, Origin, Pending, Place, Pod, PodFacts, PodPhase, Policy, Probe,
+    Recorded, Remedy, RestartOf, Retention, Role, Start, Stop, Storage, Version, Volume,
+    VolumeFacts, VolumePhase, VolumeSize,
 };
 
 use crate::migration::{ETCD, Moving};
@@ -83,6 +84,17 @@ pub(crate) struct World {
     pub resizer: Resizer,
     pub moving: Option<Moving>,
     pub has_lost_migration: bool,
+    /// Where the scheduler finds no node for a member that has not had one.
+    pub shortage: Option<Shortage>,
+}
+
+/// Why there is no spare node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Shortage {
+    /// Every node that accepts Pods has a member, so a Pod that needs one of its own finds none.
+    Occupied,
+    /// There are three nodes, and a Pod of `r1` shares its node with no other.
+    AntiAffinity,
 }
 
 pub(crate) const MISSING_CLASS: u8 = u8::MAX;
@@ -120,6 +132,15 @@ pub(crate) struct Member {
     pub sickness: Option<Sickness>,
     /// The node that its Pod runs on. `None`: a node without other members.
     pub node: Option<String>,
+    pub zone: Option<String>,
+    /// Its Pod has been scheduled once.
+    pub has_node: bool,
+    /// The only node that can use its volume accepts no Pods.
+    pub leaving: Option<LeavingNode>,
+    pub stop: Stop,
+    pub lead_requested: bool,
+    /// As the operator keeps it in the member's status.
+    pub failed_since: Option<u64>,
     /// No node has capacity for its Pod.
     pub no_capacity: bool,
     /// It has just failed, and the operator cannot observe this yet.
@@ -155,6 +176,9 @@ pub(crate) enum ProbeResult {
 pub(crate) struct PodState {
     pub revision: String,
     pub start: Start,
+    pub restart: Option<RestartOf>,
+    /// The scheduler puts it only on a node without another member.
+    pub needs_own_node: bool,
     /// The members in its `--initial-cluster`.
     pub initial: Option<Vec<u64>>,
     pub labelled: bool,
@@ -290,6 +314,9 @@ impl World {
                 replicas,
                 version,
                 revision: "r1".to_owned(),
+                halts_after_first: false,
+                approved_revision: None,
+                spread: None,
                 paused: false,
                 deletion_requested: false,
                 orphans: false,
@@ -342,6 +369,7 @@ impl World {
             resizer: Resizer::Online,
             moving: None,
             has_lost_migration: false,
+            shortage: None,
         }
     }
 
@@ -356,12 +384,15 @@ impl World {
                     pod: Some(PodState {
                         revision: "r1".to_owned(),
                         start: Start::Existing,
+                        restart: None,
+                        needs_own_node: false,
                         initial: None,
                         labelled: true,
                         labelled_voter: true,
                         phase: Phase::Running,
                     }),
                     volume: Some(Disk { written: true, ..Disk::empty() }),
+                    has_node: true,
                     caught_up: true,
                     data_intact: true,
                     probed: ProbeResult::Good,
@@ -489,6 +520,7 @@ impl World {
                 || self.members.get(number).is_some_and(|member| {
                     let disk = member.volume.as_ref();
                     !member.silent
+                        && member.leaving.is_none()
                         && disk.is_some_and(|disk| {
                             disk.written && !disk.damaged && disk.phase == DiskPhase::Bound
                         })
@@ -569,6 +601,19 @@ impl World {
             let damaged = up && member.sickness == Some(Sickness::Damaged);
             member.data_intact =
                 !crashes && !corrupt && !damaged && (member.data_intact || healthy);
+            let hibernates = self.recorded.target.iter().any(|target| target.replicas == 0);
+            let is_stopped = member.stop == Stop::Accepted;
+            let is_observed = leads && self.cut_off.is_none();
+            member.failed_since = match member.failed_since {
+                _ if member.probed == ProbeResult::Good || hibernates || is_stopped => None,
+                None if is_observed => Some(now),
+                since => since,
+            };
+        }
+        let mut revisions = self.members.values().map(|member| &member.revision);
+        if let Some(first) = revisions.next().filter(|first| revisions.all(|other| other == *first))
+        {
+            self.recorded.current_revision = Some(first.clone());
         }
         self.update_etcd();
     }
@@ -638,6 +683,7 @@ impl World {
                 uid: format!("pod-{number}"),
                 revision: pod.revision.clone(),
                 start: pod.start,
+                restart: pod.restart,
                 membership: pod.initial.as_ref().map(|initial| {
                     let now: Vec<_> = self.config.keys().copied().collect();
                     if *initial == now { self.digest() } else { format!("{initial:?}") }
@@ -691,6 +737,9 @@ impl World {
                 recreated: disk.recreated,
                 phase: match disk.phase {
                     DiskPhase::Bound if disk.recreated && !is_on_trial => VolumePhase::Lost,
+                    DiskPhase::Bound if self.shortage.is_some() && !member.has_node => {
+                        VolumePhase::Pending
+                    }
                     DiskPhase::Bound | DiskPhase::Cordoned | DiskPhase::Unmountable => {
                         VolumePhase::Bound
                     }
@@ -722,6 +771,14 @@ impl World {
             last_version: member.last_version,
             data_intact: member.data_intact,
             data_differs: false,
+            failed_since_ms: member.failed_since,
+            place: Place {
+                node: member.node.clone().or_else(|| member.has_node.then(|| format!("n{number}"))),
+                zone: member.zone.clone(),
+            },
+            leaving_node: member.leaving,
+            stop: member.stop,
+            lead_requested: member.lead_requested,
             pod,
             volume,
             probe: match (self.cut_off, member.probed) {
@@ -834,7 +891,7 @@ impl World {
             );
         let outage = self.policy.accept_outage
             && self.voter_count() <= 2
-            && matches!(action, Action::DeletePod { .. });
+            && matches!(action, Action::DeletePod { why, .. } if *why != planner::Why::Stopped);
         if had_quorum && !self.keeps_quorum() && !stops_on_purpose && !outage {
             // The planner cannot account for a failure that is not observed yet, unless another
             // voter has failed too.
@@ -914,6 +971,8 @@ impl World {
                     member.pod = Some(PodState {
                         revision: revision.clone(),
                         start: Start::Existing,
+                        restart: None,
+                        needs_own_node: false,
                         initial: None,
                         labelled: true,
                         labelled_voter: true,
@@ -974,6 +1033,10 @@ impl World {
                 if self.member(name).volume.is_some_and(|disk| disk.recreated) {
                     return harm("a restored claim is deleted");
                 }
+                let retains = self.desired.retention == Retention::Retain;
+                if retains && self.member(name).volume.is_some_and(|disk| disk.written) {
+                    return harm("retained data is deleted");
+                }
                 self.member(name).volume = None;
             }
             Action::ReleaseVolume { name, .. } => {
@@ -1003,7 +1066,12 @@ impl World {
                     self.kept.insert(number, kept);
                 }
             }
+            Action::AcceptStop { name } => self.member(name).stop = Stop::Accepted,
+            Action::ClearLeadRequest { name } => self.member(name).lead_requested = false,
             Action::MemberAddLearner { name, expected, .. } => {
+                if self.member(name).pod.as_ref().is_some_and(|pod| pod.start == Start::Reserve) {
+                    return harm("the learner would never start");
+                }
                 if *expected == self.digest() && self.has_quorum() {
                     let peer = Peer { role: Role::Learner, started: false };
                     if self.config.insert(number(name), peer).is_some() {
@@ -1124,6 +1192,12 @@ impl World {
         let others_up = self.members.keys().any(|other| *other != number(name) && self.up(*other));
         let initial = joins.then(|| self.config.keys().copied().collect());
         let was_member = self.config.get(&number(name)).is_some_and(|p| p.started);
+        let needs_own_node =
+            planner::placement(&self.observe(), &self.policy, name).per_node.is_some();
+        let ran = self.member(name).last_version;
+        if self.versions.get(revision).is_some_and(|version| Some(*version) < ran) {
+            return harm("a member runs an older version on its data");
+        }
         let member = self.member(name);
         let written = member.volume.is_some_and(|disk| disk.written);
         if start == Start::New && begun && !written {
@@ -1142,6 +1216,8 @@ impl World {
         member.pod = Some(PodState {
             revision: revision.to_owned(),
             start,
+            restart: None,
+            needs_own_node,
             initial,
             labelled: true,
             labelled_voter: false,
@@ -1191,8 +1267,11 @@ impl World {
         if disk.class == MISSING_CLASS {
             return Phase::Stuck(3);
         }
-        if member.no_capacity {
+        if member.no_capacity || !member.has_node && self.lacks_node_for(number, pod) {
             return Phase::Stuck(1);
+        }
+        if member.leaving.is_some() && matches!(pod.phase, Phase::Pending | Phase::Stuck(5)) {
+            return Phase::Stuck(5);
         }
         if let Some(why) = self.bad_revisions.get(&pod.revision) {
             return match why {
@@ -1212,6 +1291,9 @@ impl World {
             DiskPhase::Unmountable => return Phase::Stuck(UNPREPARED),
             DiskPhase::Lost | DiskPhase::Terminating => return Phase::Stuck(1),
         }
+        if pod.start == Start::Reserve {
+            return Phase::Ended;
+        }
         let listed = self.config.contains_key(&number);
         let begins = pod.start != Start::Existing;
         let stale = !disk.written
@@ -1221,6 +1303,20 @@ impl World {
                 .as_ref()
                 .is_none_or(|initial| *initial != self.config.keys().copied().collect::<Vec<_>>());
         if disk.damaged || (!listed && !begins) || stale { Phase::Crashing } else { Phase::Running }
+    }
+
+    fn lacks_node_for(&self, number: u64, pod: &PodState) -> bool {
+        let others =
+            self.members.iter().filter(|(other, member)| **other != number && member.has_node);
+        let mut others = others.filter_map(|(_, member)| member.pod.as_ref());
+        match self.shortage {
+            None => false,
+            Some(Shortage::Occupied) => pod.needs_own_node,
+            Some(Shortage::AntiAffinity) => {
+                others.clone().count() >= 3
+                    && (pod.revision == "r1" || others.all(|other| other.revision == "r1"))
+            }
+        }
     }
 
     pub(crate) fn apply_event(&mut self, number: u64, event: Event) {
@@ -1254,6 +1350,7 @@ impl World {
             return;
         };
         pod.phase = phase;
+        member.has_node |= !matches!(phase, Phase::Stuck(1 | 3 | 5));
         if let Some(disk) = &mut member.volume {
             disk.damage_shown |= disk.damaged && phase == Phase::Crashing;
         }
@@ -1385,6 +1482,33 @@ impl World {
         self.update();
     }
 
+    /// Cordons the only node that can use a member's volume.
+    pub(crate) fn cordon(&mut self, number: u64) {
+        if let Some(member) = self.members.get_mut(&number) {
+            member.leaving.get_or_insert(LeavingNode { since_ms: self.now, is_removed: false });
+        }
+    }
+
+    /// A provider deletes a cordoned node with its volume, whatever the disruption budget allows.
+    pub(crate) fn remove_node(&mut self, number: u64) {
+        self.cordon(number);
+        if let Some(node) = self.members.get_mut(&number).and_then(|m| m.leaving.as_mut()) {
+            node.is_removed = true;
+        }
+        self.lose_node(number);
+    }
+
+    /// Requests the restart of one member, or of all.
+    pub(crate) fn request_restart(&mut self, only: Option<u64>) {
+        for (number, member) in &mut self.members {
+            if let Some(pod) =
+                member.pod.as_mut().filter(|_| only.is_none_or(|only| only == *number))
+            {
+                pod.restart = Some(only.map_or(RestartOf::Cluster, |_| RestartOf::Member));
+            }
+        }
+    }
+
     /// Deletes a Pod. Its process runs on for the grace period.
     pub(crate) fn delete_pod(&mut self, number: u64) {
         if let Some(member) = self.members.get_mut(&number)
@@ -1512,6 +1636,14 @@ impl World {
                 _ => 3 * HOUR,
             };
             member.since = START_MS - class;
+            let is_due = |since: u64| self.now.saturating_sub(since) >= replace_after_ms;
+            let classed = |since| if is_due(since) { START_MS - 3 * HOUR } else { START_MS };
+            member.failed_since = member.failed_since.map(classed);
+            if let Some(node) = &mut member.leaving {
+                node.since_ms = classed(node.since_ms);
+            }
+            // Only a shortage depends on it.
+            member.has_node |= self.shortage.is_none();
             if let Some(pod) = &mut member.pod {
                 let started = world.config.get(number).is_some_and(|peer| peer.started);
                 pod.initial = match &pod.initial {
@@ -1600,7 +1732,10 @@ impl World {
             let order = desired.recover.as_ref().map(|order| &order.survivor);
             (desired.paused, desired.deletion_requested, order).hash(&mut hasher);
             (desired.retention == Retention::Delete).hash(&mut hasher);
-            (self.cut_off, self.gone, &self.moving).hash(&mut hasher);
+            (self.cut_off, self.gone, &self.moving, self.shortage).hash(&mut hasher);
+            if desired.halts_after_first {
+                (&desired.approved_revision, &recorded.current_revision).hash(&mut hasher);
+            }
             for failed in &self.failed {
                 (failed.action.to_string(), failed.at_ms).hash(&mut hasher);
             }
@@ -1647,7 +1782,11 @@ impl World {
             let silent = if member.silent { "/silent" } else { "" };
             let disk = if member.volume.is_none() { "/nodisk" } else { "" };
             let sick = member.sickness.map_or(String::new(), |sickness| format!("/{sickness:?}"));
-            words.push(format!("{number}:{role}{pod}{probed}{age}{silent}{disk}{sick}"));
+            let leaving = if member.leaving.is_some() { "/leaving" } else { "" };
+            let stop = if member.stop == Stop::No { "" } else { "/stop" };
+            words.push(format!(
+                "{number}:{role}{pod}{probed}{age}{silent}{disk}{sick}{leaving}{stop}"
+            ));
         }
         for (number, peer) in self.config.range(ETCD..) {
             let process = self.process(*number).map(|process| process.probed);
@@ -1670,6 +1809,7 @@ fn rename(kind: &mut OperationKind, to: &dyn Fn(&str) -> String) {
         OperationKind::Bootstrap { member }
         | OperationKind::RemoveMember { member }
         | OperationKind::GrowOffline { member }
+        | OperationKind::RestartMember { member }
         | OperationKind::RollMember { member } => *member = to(member),
         OperationKind::AddMembers { members } => {
             for member in members {
@@ -1725,6 +1865,12 @@ impl Member {
             hangs: false,
             sickness: None,
             node: None,
+            zone: None,
+            has_node: false,
+            leaving: None,
+            stop: Stop::No,
+            lead_requested: false,
+            failed_since: None,
             no_capacity: false,
             unobserved: false,
             caught_up: false,

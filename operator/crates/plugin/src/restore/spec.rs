@@ -96,7 +96,7 @@ mod tests {
 
     /// The fields that a copy gets, by section. Add a field only if two clusters can have the same
     /// value without sharing clients, members or trust; otherwise remove it from the copy.
-    const COPIED: [(&str, &str); 14] = [
+    const COPIED: [(&str, &str); 16] = [
         ("", "deletionProtection replicas version"),
         (
             "auth",
@@ -108,7 +108,7 @@ mod tests {
         (
             "membership",
             "acceptOutage allowEvenReplicas domain maxReplacementsPerHour minHealthySeconds \
-            operationTimeout replaceFailedAfter",
+            operationTimeout removeFirst replaceFailedAfter",
         ),
         ("migration", ""),
         ("networkPolicy", "clients enabled"),
@@ -118,6 +118,8 @@ mod tests {
             logLevel maxRequestBytes maxTxnOps quotaBackendBytes snapshotCount watchProgressNotifyInterval",
         ),
         ("peerService", "annotations labels"),
+        ("placement", "spread"),
+        ("rollout", "haltAfterFirst"),
         ("podDisruptionBudget", "enabled withoutTolerance"),
         (
             "podTemplate",

@@ -1,5 +1,5 @@
 //! Containers that run `quorate-backup`, as the only container of a Pod or as an init container, and
-//! the one that checks the source of a migration.
+//! those that check the source of a migration or reserve a node.
 //!
 //! They get their variables and volumes, and have a termination message. Mount paths in arguments
 //! are replaced by directories of this machine.
@@ -49,7 +49,9 @@ impl Kubelet {
         let spec = pod.spec.as_ref().expect("a Pod has a spec");
         let mut containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
         let is_task = |container: &&Container| {
-            container.command == Some(vec![PROGRAM.to_owned()]) || container.name == CHECK_CONTAINER
+            container.command == Some(vec![PROGRAM.to_owned()])
+                || container.name == CHECK_CONTAINER
+                || container.args == Some(vec!["--version".to_owned()])
         };
         let Some(container) = containers.find(is_task) else {
             return Ok(true);

@@ -16,8 +16,7 @@ fn run(world: &mut World) -> Vec<String> {
         let observed = world.observe();
         let plan = plan(&observed, &world.policy);
         check(&observed, &world.policy, &plan).unwrap();
-        let stalled =
-            plan.waiting.iter().find(|wait| wait.warns() && **wait != WaitingOn::HandedOver);
+        let stalled = plan.commands.iter().find(|(wait, _)| *wait != WaitingOn::HandedOver);
         assert_eq!(stalled, None, "after {actions:#?}");
         let Some(action) = plan.action else {
             world.advance(world.policy.min_healthy_ms / 2);
@@ -385,8 +384,8 @@ fn a_rollback_names_an_old_member_as_lost_only_after_a_minute() {
 fn a_member_list_that_is_missing_for_a_moment_is_no_warning() {
     let mut world = joined();
     world.cut_off = Some(world.now);
-    let waiting = plan(&world.observe(), &world.policy).waiting;
-    assert!(!waiting.is_empty() && !waiting.iter().any(WaitingOn::warns), "{waiting:?}");
+    let plan = plan(&world.observe(), &world.policy);
+    assert!(!plan.waiting.is_empty() && plan.commands.is_empty(), "{:?}", plan.waiting);
     assert!(run_until_blocked(&mut world).contains("reaches no quorum"));
 }
 
