@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn commands_and_flags_are_completed() {
         assert_eq!(at(&["st"]), ["status", "stop", "start"]);
-        assert_eq!(at(&["-n", "shop", "re"]), ["recover", "restore"]);
+        assert_eq!(at(&["-n", "shop", "re"]), ["restart", "recover", "restore"]);
         assert_eq!(at(&["completion", ""]), ["bash", "zsh", "fish"]);
         assert_eq!(at(&["recover", "orders", "--ot"]), ["--others-are-gone"]);
         assert_eq!(at(&["status", "--na"]), ["--namespace"]);

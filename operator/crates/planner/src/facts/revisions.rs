@@ -118,7 +118,10 @@ impl<'a> Facts<'a> {
             };
             // A joining member may fail for other reasons: there is no quorum, or the membership
             // has changed.
-            if self.votes(other) && found != Trial::Fails {
+            // A voter on a leaving node starts with no revision, which must not hold up its successor.
+            let is_evidence =
+                self.votes(other) && (other.leaving_node.is_none() || self.votes(object));
+            if is_evidence && found != Trial::Fails {
                 found = trial;
             }
         }

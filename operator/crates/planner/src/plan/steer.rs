@@ -36,7 +36,7 @@ impl Planner<'_> {
         let all = Request::Restart(RestartOf::Cluster);
         let mut has_refused_all = false;
         for object in self.facts.objects.clone() {
-            if self.facts.is_stopped(object) && pod(object).is_none() {
+            if self.facts.is_stopped(object) && pod(object).is_none_or(|pod| pod.node_silent) {
                 self.note(WaitingOn::MemberStopped { member: object.name.clone() });
             }
             for request in self.facts.open_requests(object) {
