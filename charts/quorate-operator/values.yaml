@@ -32,8 +32,13 @@ watchNamespaces: []
 # Like watchNamespaces, but a string with names separated by commas.
 watchNamespace: ""
 
-# Only one replica is active; the others wait for its lease, which shortens a failover.
-replicas: 1
+# Only one replica is active. If its node is lost, another one takes its lease and acts within 30 seconds.
+replicas: 2
+
+podDisruptionBudget:
+  # Drains evict one replica at a time. If no other replica becomes ready, the last one lets a drain continue after a
+  # minute. It has to read its node for that, so there is no budget without rbac.create and rbac.clusterReads.
+  enabled: true
 
 log:
   # Format of the operator's log: json or text.
@@ -53,8 +58,12 @@ rbac:
   # Create the operator's roles and their bindings.
   create: true
   # A ClusterRole to read nodes and persistent volumes. Without it the operator cannot detect that the node of a
-  # volume is gone, and a user has to replace the member.
+  # volume is gone, and a user has to replace the member. If this is false, the chart also creates no PriorityClass
+  # and no roles for users, which are cluster-scoped too.
   clusterReads: true
+  # Create ClusterRoles that add Quorate's kinds to the roles view, edit and admin of Kubernetes. With
+  # migration.allowedHosts, edit and admin get only the permission to read.
+  aggregate: true
 
 serviceAccount:
   # Create the operator's ServiceAccount.
@@ -64,11 +73,12 @@ serviceAccount:
   # Annotations of the ServiceAccount.
   annotations: {}
 
-# Requests and limits of the operator's container.
+# Requests and limits of the operator's container. A busy node divides its CPU by the requests, and with much less
+# than a member's 100m the operator cannot renew its lease there.
 resources:
   requests:
-    cpu: 10m
-    memory: 32Mi
+    cpu: 200m
+    memory: 96Mi
   limits:
     memory: 256Mi
 
@@ -78,12 +88,18 @@ podLabels: {}
 podAnnotations: {}
 # Node selector of the operator's Pods.
 nodeSelector: {}
-# Tolerations of the operator's Pods.
+# Tolerations of the operator's Pods. Unless these cover it, a Pod leaves a node that is not ready or unreachable after
+# 20 seconds.
 tolerations: []
-# Affinity of the operator's Pods.
+# Affinity of the operator's Pods. Unless it has podAntiAffinity, the replicas prefer different nodes and zones.
 affinity: {}
-# Priority class of the operator's Pods.
+# An existing priority class for the operator's Pods, in place of that of the chart.
 priorityClassName: ""
+
+priorityClass:
+  # Create a PriorityClass with the value 1000000 for the operator's Pods, which preempts no other Pod. It requires
+  # rbac.create and rbac.clusterReads.
+  create: true
 
 networkPolicy:
   # Allows incoming connections only to the metrics port. The network plugin must support NetworkPolicies.

@@ -38,6 +38,16 @@ pub struct Flags {
     /// admit it [default: they admit its whole namespace]
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
     pub own_pod_labels: Vec<(String, String)>,
+    /// PodDisruptionBudget of the operator's Pods, in its namespace. If it blocks the drain of
+    /// --own-node, the operator reports that it is not ready, so that it can be evicted
+    #[arg(long, value_name = "NAME", requires = "own_node")]
+    pub own_budget: Option<String>,
+    /// Time for which --own-budget may block a drain
+    #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = seconds)]
+    pub own_budget_timeout: Duration,
+    /// Node of the operator's Pod
+    #[arg(long, value_name = "NAME")]
+    pub own_node: Option<String>,
     /// Where /metrics, /healthz and /readyz are served
     #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0:8080")]
     pub metrics_bind_address: SocketAddr,
@@ -54,15 +64,17 @@ pub struct Flags {
     /// which an operator for all namespaces respects]
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub leader_elect_name: String,
-    /// The lease expires this long after its last renewal
-    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = seconds)]
-    pub leader_elect_lease_duration: Duration,
+    /// The lease expires this long after its last renewal [default: 10 more than
+    /// --leader-elect-renew-deadline]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    leader_elect_lease_duration: Option<Duration>,
     /// The leader stops acting this long after its last renewal
-    // Less than the lease's duration by more than any action takes.
-    #[arg(long, value_name = "SECONDS", default_value = "20", value_parser = seconds)]
+    // A standby sees the last renewal within a retry period, and takes the lease after its duration:
+    // at most 24 s after the loss of the leader, which leaves 6 s of the promised 30 to fill the caches.
+    #[arg(long, value_name = "SECONDS", default_value = "12", value_parser = seconds)]
     pub leader_elect_renew_deadline: Duration,
     /// Time between two attempts to take or renew the lease
-    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = seconds)]
+    #[arg(long, value_name = "SECONDS", default_value = "2", value_parser = seconds)]
     pub leader_elect_retry_period: Duration,
     /// Clusters of one namespace that are reconciled at the same time
     #[arg(long, value_name = "NUMBER", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..))]
@@ -141,8 +153,8 @@ impl Flags {
         }
         let retry = flags.leader_elect_retry_period;
         let renew = flags.leader_elect_renew_deadline;
-        let lease = flags.leader_elect_lease_duration;
-        if retry >= renew || renew + MARGIN > lease {
+        let lease = flags.lease_duration();
+        if retry >= renew || renew > lease.saturating_sub(MARGIN) {
             let text = format!(
                 "--leader-elect-retry-period must be shorter than --leader-elect-renew-deadline, and that shorter than \
                  --leader-elect-lease-duration by at least {MARGIN:?}; they are {retry:?}, {renew:?} and {lease:?}"
@@ -150,6 +162,12 @@ impl Flags {
             return Err(command.error(ErrorKind::ValueValidation, text));
         }
         Ok(flags)
+    }
+
+    /// The time after its last renewal at which the lease expires.
+    pub(crate) fn lease_duration(&self) -> Duration {
+        let shortest = self.leader_elect_renew_deadline.saturating_add(MARGIN);
+        self.leader_elect_lease_duration.unwrap_or(shortest)
     }
 
     /// The namespace of the lease for a watched namespace, or for all; `None`: the operator's own.
@@ -197,11 +215,20 @@ mod tests {
     }
 
     #[test]
+    fn the_lease_outlasts_the_deadline_by_the_longest_action() {
+        let seconds = |words: &[&str]| read(words).expect("valid").lease_duration().as_secs();
+        assert_eq!(seconds(&[]), 22);
+        assert_eq!(seconds(&["--leader-elect-renew-deadline=20"]), 30);
+        assert_eq!(seconds(&["--leader-elect-lease-duration=60"]), 60);
+    }
+
+    #[test]
     fn what_cannot_be_taken_is_named() {
         let error = |words: &[&str]| read(words).expect_err("wrong").to_string();
         assert!(error(&["--colour=red"]).contains("'--colour'"));
         assert!(error(&["--concurrency=0"]).contains("'0' for '--concurrency <NUMBER>'"));
-        assert!(error(&["--leader-elect-renew-deadline=29"]).contains("at least 10s"));
+        assert!(error(&["--leader-elect-lease-duration=21"]).contains("at least 10s"));
+        assert!(error(&["--own-budget=a"]).contains("--own-node"));
         assert!(
             error(&["--namespace=a,b", "--leader-elect-namespace=c"]).contains("its own lease")
         );
@@ -212,6 +239,6 @@ mod tests {
     fn help_names_every_flag_with_its_default() {
         let help = read(&["--help"]).expect_err("a text").to_string();
         assert!(help.contains("--leader-elect-lease-duration <SECONDS>"));
-        assert!(help.contains("[default: 30]"));
+        assert!(help.contains("[default: 12]"));
     }
 }

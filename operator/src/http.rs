@@ -24,6 +24,8 @@ pub(crate) struct HttpState {
     pub metrics: Metrics,
     /// The caches are filled, or another operator holds the lease and this one waits.
     pub ready: AtomicBool,
+    /// The disruption budget blocks the drain of the operator's node.
+    pub blocks_drain: AtomicBool,
 }
 
 /// Listens on the address until the process exits.
@@ -85,6 +87,11 @@ fn answer<B>(http_state: &HttpState, request: &Request<B>) -> Response<Full<Byte
     let (status, text) = match request.uri().path() {
         "/metrics" => (StatusCode::OK, http_state.metrics.text()),
         "/healthz" => (StatusCode::OK, "ok\n".to_owned()),
+        "/readyz" if http_state.blocks_drain.load(Ordering::Acquire) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the node is cordoned and no other replica is ready; the operator works until it is evicted\n"
+                .to_owned(),
+        ),
         "/readyz" if http_state.ready.load(Ordering::Acquire) => {
             (StatusCode::OK, "ok\n".to_owned())
         }

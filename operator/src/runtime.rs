@@ -5,6 +5,7 @@
 //! deleted, or managed by another operator, does not affect the others.
 
 mod controller;
+mod drain;
 pub(crate) mod helm_test;
 
 use std::sync::Arc;
@@ -62,6 +63,9 @@ pub async fn run(flags: Flags, ended: impl Future<Output = &'static str>) -> any
 
     // An operator that waits for the lease is ready.
     http_state.ready.store(flags.leader_elect, Ordering::Release);
+    if let Some(drain) = drain::Drain::of(&flags, &client, &settings.operator_namespace) {
+        tokio::spawn(drain.report(Arc::clone(&http_state)));
+    }
     let ended = ended.map(|signal| tracing::info!(signal, "ending")).shared();
     let (nodes, watch) = NodeCache::watch(&client);
     tokio::spawn(watch.collect::<()>());

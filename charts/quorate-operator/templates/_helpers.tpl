@@ -26,6 +26,13 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- .Values.serviceAccount.name | default (ternary (include "quorate-operator.fullname" .) "default" .Values.serviceAccount.create) -}}
 {{- end -}}
 
+{{/*
+Not empty if the release has a ClusterRole to read nodes. Whoever installs it may then create cluster-scoped objects.
+*/}}
+{{- define "quorate-operator.hasClusterRights" -}}
+{{- if and .Values.rbac.create .Values.rbac.clusterReads }}true{{ end -}}
+{{- end -}}
+
 {{/* The watched namespaces, separated by commas; empty means all. */}}
 {{- define "quorate-operator.namespaces" -}}
 {{- concat (splitList "," (.Values.watchNamespace | default "")) (.Values.watchNamespaces | default list) | compact | uniq | join "," -}}

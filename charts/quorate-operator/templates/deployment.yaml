@@ -67,6 +67,14 @@ spec:
               value: {{ .Values.log.level }}
             - name: QUORATE_OWN_POD_LABELS
               value: {{ include "quorate-operator.selector" . | replace ": " "=" | replace "\n" "," | quote }}
+            {{- if include "quorate-operator.hasBudget" . }}
+            - name: QUORATE_OWN_BUDGET
+              value: {{ include "quorate-operator.fullname" . }}
+            - name: QUORATE_OWN_NODE
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+            {{- end }}
             - name: POD_NAME
               valueFrom:
                 fieldRef:
@@ -84,6 +92,7 @@ spec:
               path: /healthz
               port: metrics
             periodSeconds: 10
+            timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
             httpGet:
@@ -101,14 +110,10 @@ spec:
       nodeSelector:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.tolerations }}
       tolerations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.affinity }}
+        {{- include "quorate-operator.tolerations" . | nindent 8 }}
       affinity:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.priorityClassName }}
+        {{- include "quorate-operator.affinity" . | nindent 8 }}
+      {{- with .Values.priorityClassName | default (include "quorate-operator.ownPriorityClass" .) }}
       priorityClassName: {{ . }}
       {{- end }}

@@ -165,28 +165,33 @@ pub(crate) async fn acquire(
         api: api.clone(),
         name: flags.leader_elect_name.clone(),
         identity: identity.clone(),
-        lease_duration: flags.leader_elect_lease_duration,
+        lease_duration: flags.lease_duration(),
         seen: None,
         held: None,
+        other: String::new(),
     };
     let retry = flags.leader_elect_retry_period;
+    let deadline = flags.leader_elect_renew_deadline;
+    // A connection to an API server on a lost node never fails, so an attempt must end early enough
+    // for another one.
+    let attempt_timeout = deadline / 2;
     let until = loop {
         let before = Instant::now();
-        match holder.attempt().await {
-            Ok(true) => break before + flags.leader_elect_renew_deadline,
-            Ok(false) => {}
-            Err(kube::Error::Api(status)) if status.code == 403 => {
+        match tokio::time::timeout(attempt_timeout, holder.attempt()).await {
+            Ok(Ok(true)) => break before + deadline,
+            Ok(Ok(false)) => {}
+            Ok(Err(kube::Error::Api(status))) if status.code == 403 => {
                 return Err(kube::Error::Api(status));
             }
-            Err(error) => {
+            Ok(Err(error)) => {
                 tracing::warn!(error = answer(&error), "cannot read the lease; retrying");
             }
+            Err(_) => tracing::warn!("cannot read the lease in time; retrying"),
         }
         tokio::time::sleep(retry).await;
     };
     let until = Arc::new(Mutex::new(until));
     let leadership = Leadership { until: Some(Arc::clone(&until)) };
-    let deadline = flags.leader_elect_renew_deadline;
     let held = Arc::clone(&until);
     let renewing = tokio::spawn(async move {
         loop {
@@ -197,7 +202,7 @@ pub(crate) async fn acquire(
                 return;
             }
             let left = *until.lock() - before;
-            match tokio::time::timeout(left, holder.attempt()).await {
+            match tokio::time::timeout(left.min(attempt_timeout), holder.attempt()).await {
                 Ok(Ok(true)) => *until.lock() = before + deadline,
                 Ok(Ok(false)) => {
                     tracing::error!("another operator holds the lease");
@@ -207,7 +212,7 @@ pub(crate) async fn acquire(
                 Ok(Err(error)) => {
                     tracing::warn!(error = answer(&error), "cannot renew the lease; retrying");
                 }
-                Err(_) => {}
+                Err(_) => tracing::warn!("cannot renew the lease in time"),
             }
         }
     });
@@ -224,6 +229,8 @@ struct Holder {
     seen: Option<(String, Instant)>,
     /// as the last write left it; `None` if the result of that write is unknown
     held: Option<Lease>,
+    /// the other holder that was logged last
+    other: String,
 }
 
 impl Holder {
@@ -252,6 +259,11 @@ impl Holder {
             && !holder.is_empty()
             && !self.has_expired(&version, spec.lease_duration_seconds)
         {
+            // `kubectl logs` of a Deployment picks any Pod, so a standby names the one that acts.
+            if self.other != holder {
+                tracing::info!(holder, "standing by while another operator holds the lease");
+                self.other = holder;
+            }
             return Ok(false);
         }
         self.write(lease).await
