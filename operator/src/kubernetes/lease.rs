@@ -328,6 +328,34 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::fixtures::api_server;
+
+    #[tokio::test]
+    async fn a_request_that_hangs_neither_keeps_a_standby_waiting_nor_costs_the_lease() {
+        let (answering, _) = api_server(|_| None);
+        let (count, mut requests) = tokio::sync::watch::channel(0);
+        let service = tower::service_fn(move |request| {
+            count.send_modify(|count| *count += 1);
+            // The first read, and the first renewal after the second read and the creation.
+            let hangs = [1, 4].contains(&*count.borrow());
+            let answering = answering.clone();
+            async move {
+                if hangs {
+                    std::future::pending::<()>().await;
+                }
+                answering.send(request).await
+            }
+        });
+        let words = ["--leader-elect-renew-deadline=8", "--leader-elect-retry-period=1"];
+        let flags = Flags::read(&words.map(str::to_owned), &|_| None).expect("valid flags");
+        let acquired = acquire(Client::new(service, "a"), "a", &flags, "standby".to_owned());
+        let acquired = tokio::time::timeout(Duration::from_secs(60), acquired).await;
+        let (_, mut held) = acquired.expect("a second attempt").expect("the lease is free");
+        tokio::select! {
+            () = held.lost() => panic!("the lease is lost"),
+            _ = requests.wait_for(|count| *count > 4) => {}
+        }
+    }
 
     #[test]
     fn a_namespace_is_left_to_its_own_operator_while_that_renews_its_lease() {
