@@ -820,6 +820,27 @@ spec:
                                 type: string
                             type: object
                         type: object
+                      dnsConfig:
+                        description: Name servers, search domains and resolver options of the Pods, in addition to those of the cluster's DNS. See `kubectl explain pod.spec.dnsConfig`.
+                        properties:
+                          nameservers:
+                            items:
+                              type: string
+                            type: array
+                          options:
+                            items:
+                              properties:
+                                name:
+                                  type: string
+                                value:
+                                  type: string
+                              type: object
+                            type: array
+                          searches:
+                            items:
+                              type: string
+                            type: array
+                        type: object
                       env:
                         description: Environment variables of the member's container. See `kubectl explain pod.spec.containers.env`.
                         items:
@@ -1631,6 +1652,16 @@ spec:
                               x-kubernetes-int-or-string: true
                             type: object
                         type: object
+                      runtimeClassName:
+                        description: 'RuntimeClass of the Pods. Default: the default runtime of the node.'
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      schedulerName:
+                        description: 'Scheduler of the Pods. Default: that of Kubernetes.'
+                        maxLength: 253
+                        minLength: 1
+                        type: string
                       securityContext:
                         description: Security context of the Pods. Its fields replace those of the default, which meets the Pod Security Standard restricted, with user and group 65532, or on OpenShift with those of the namespace. See `kubectl explain pod.spec.securityContext`.
                         properties:

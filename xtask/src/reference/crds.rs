@@ -28,6 +28,7 @@ const KUBERNETES_TYPES: &[[&str; 3]] = &[
     ["networkPolicy.clients", "NetworkPolicyPeer", "networking-k8s-io"],
     ["podTemplate.affinity", "Affinity", "core"],
     ["podTemplate.containerSecurityContext", "SecurityContext", "core"],
+    ["podTemplate.dnsConfig", "PodDNSConfig", "core"],
     ["podTemplate.env", "EnvVar", "core"],
     ["podTemplate.initContainers", "Container", "core"],
     ["podTemplate.resources", "ResourceRequirements", "core"],

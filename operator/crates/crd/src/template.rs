@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    Affinity, Container, EnvVar, PodSecurityContext, ResourceRequirements, SecurityContext,
-    Toleration, TopologySpreadConstraint, Volume, VolumeMount,
+    Affinity, Container, EnvVar, PodDNSConfig, PodSecurityContext, ResourceRequirements,
+    SecurityContext, Toleration, TopologySpreadConstraint, Volume, VolumeMount,
 };
 use kube::KubeSchema;
 use schemars::JsonSchema;
@@ -374,6 +374,20 @@ pub struct PodTemplate {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub priority_class_name: Option<String>,
+
+    /// Scheduler of the Pods. Default: that of Kubernetes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub scheduler_name: Option<String>,
+
+    /// RuntimeClass of the Pods. Default: the default runtime of the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub runtime_class_name: Option<String>,
+
+    /// Name servers, search domains and resolver options of the Pods, in addition to those of the cluster's DNS. See `kubectl explain pod.spec.dnsConfig`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dns_config: Option<PodDNSConfig>,
 
     /// Security context of the Pods. Its fields replace those of the default, which meets the Pod Security Standard restricted, with user and group 65532, or on OpenShift with those of the namespace. See `kubectl explain pod.spec.securityContext`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -241,6 +241,8 @@ pub fn add_restore(
     };
     inherited::add_volumes(spec, &mut container, command.volumes, &restore.pod_template);
     spec.init_containers.get_or_insert_default().push(container);
+    // The name of the store may resolve only with these settings.
+    spec.dns_config = spec.dns_config.take().or_else(|| restore.pod_template.dns_config.clone());
     if restore.service_account_name.is_some() {
         spec.service_account_name.clone_from(&restore.service_account_name);
     }
@@ -410,6 +412,9 @@ impl Command {
                 node_selector: Some(overrides.node_selector.clone()),
                 tolerations: some(overrides.tolerations.clone()),
                 priority_class_name: overrides.priority_class_name.clone(),
+                scheduler_name: overrides.scheduler_name.clone(),
+                runtime_class_name: overrides.runtime_class_name.clone(),
+                dns_config: overrides.dns_config.clone(),
                 ..PodSpec::default()
             }),
             ..Pod::default()

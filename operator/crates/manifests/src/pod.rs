@@ -181,6 +181,9 @@ pub fn pod(
                 .then(|| overrides.node_selector.clone()),
             tolerations: some(overrides.tolerations.clone()),
             priority_class_name: overrides.priority_class_name.clone(),
+            scheduler_name: overrides.scheduler_name.clone(),
+            runtime_class_name: overrides.runtime_class_name.clone(),
+            dns_config: overrides.dns_config.clone(),
             ..PodSpec::default()
         }),
         ..Pod::default()

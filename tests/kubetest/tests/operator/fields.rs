@@ -29,6 +29,9 @@ fn the_examples_of_the_configuration_page_take_effect() {
     let level = "pod-security.kubernetes.io/enforce=restricted";
     world.kubectl(&["label", "namespace", &cluster.ns.name, level]);
     cluster.kubectl(&["create", "serviceaccount", "orders"]);
+    let runtime = json!({"apiVersion": "node.k8s.io/v1", "kind": "RuntimeClass",
+        "metadata": {"name": "sandboxed"}, "handler": "sandbox"});
+    world.apply(&runtime).expect("the class is valid");
     for block in pages::blocks_of("kubernetes/cluster-spec.md", "yaml") {
         let example: Value = serde_yaml::from_str(&block.text).expect("the example is valid YAML");
         let patch = format!("--patch={example}");
@@ -49,6 +52,9 @@ fn the_examples_of_the_configuration_page_take_effect() {
     assert!(!log.contains(r#""level":"info""#), "{log}");
     let pod = json!({
         "/spec/serviceAccountName": "orders",
+        "/spec/schedulerName": "storage-aware",
+        "/spec/runtimeClassName": "sandboxed",
+        "/spec/dnsConfig/searches": ["corp.example"],
         "/spec/securityContext/runAsUser": 1000,
         "/spec/containers/0/env/0/name": "GOMEMLIMIT",
         "/spec/containers/0/volumeMounts/1/mountPath": "/logs",

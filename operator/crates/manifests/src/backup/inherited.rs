@@ -71,6 +71,7 @@ mod tests {
                 "volumes": [volume("token", "of-backup"), volume("scratch", "large"),
                     volume("store-ca", "own-ca"), volume("of-sidecar", "unused")],
                 "volumeMounts": [mount("token", "/token"), mount("scratch", "/tmp")],
+                "dnsConfig": {"searches": ["stores.example"]},
             })),
             service_account_name: None,
         };
@@ -99,6 +100,7 @@ mod tests {
             json!([["/data", "data"], ["/etc/quorate/store", "own-ca"], ["/token", "of-backup"]])
         );
         assert_eq!((volumes.len(), &spec["containers"][0]), (4, &member));
+        assert_eq!(spec["dnsConfig"], json!({"searches": ["stores.example"]}));
         assert!(init["args"].to_string().contains("--store-endpoint=https://store:9000"));
     }
 }

@@ -123,9 +123,10 @@ mod tests {
         ("podDisruptionBudget", "enabled withoutTolerance"),
         (
             "podTemplate",
-            "affinity annotations automountServiceAccountToken containerSecurityContext env \
-            initContainers labels nodeSelector priorityClassName resources securityContext \
-            serviceAccountName sidecars tolerations topologySpreadConstraints volumeMounts volumes",
+            "affinity annotations automountServiceAccountToken containerSecurityContext dnsConfig \
+            env initContainers labels nodeSelector priorityClassName resources runtimeClassName \
+            schedulerName securityContext serviceAccountName sidecars tolerations \
+            topologySpreadConstraints volumeMounts volumes",
         ),
         (
             "service",
