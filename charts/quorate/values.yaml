@@ -15,7 +15,7 @@ imagePullSecrets: []
 # Name of the cluster. Defaults to the release name.
 name: ""
 
-# Labels of the QuorateCluster.
+# Labels of the QuorateCluster, and of the objects for its backups.
 labels: {}
 # Annotations of the QuorateCluster.
 annotations: {}
@@ -45,6 +45,24 @@ networkPolicy:
   enabled: true
   # Clients that may connect to the ports for clients and metrics, as a list of NetworkPolicyPeers. By default those that your own NetworkPolicies allow, or without such policies the Pods of the namespace; see docs/kubernetes/networking.md.
   # clients: []
+
+# A QuorateBackupSchedule with the name of the cluster. Accepts every field of its spec but clusterName, such as store,
+# retention and archive.
+backup:
+  # Create the schedule. It needs a store, or claim.create.
+  enabled: false
+  # Times of the backups, as five fields of cron.
+  schedule: "0 3 * * *"
+  # A volume as the store, named NAME-backups unless store.volume.claimName is set.
+  claim:
+    # Create its claim. Neither `helm uninstall` nor Argo CD or Flux deletes it.
+    create: false
+    # Size of the claim.
+    size: 20Gi
+    # StorageClass of the claim. Defaults to the default class.
+    className: ""
+    # With ReadWriteOnce, the Pods of the backups run on one node, unless backup.podTemplate.affinity is set.
+    accessMode: ReadWriteOnce
 
 # Blocks the deletion of the cluster, and so `helm uninstall`, until this is false.
 deletionProtection: false

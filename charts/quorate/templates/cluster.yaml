@@ -4,13 +4,7 @@ metadata:
   name: {{ .Values.name | default .Release.Name }}
   namespace: {{ .Release.Namespace }}
   labels:
-    app.kubernetes.io/name: quorate
-    app.kubernetes.io/instance: {{ .Release.Name }}
-    app.kubernetes.io/managed-by: {{ .Release.Service }}
-    helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63 | trimSuffix "-" }}
-    {{- with .Values.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "quorate.labels" . | nindent 4 }}
   {{- with .Values.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
@@ -28,4 +22,4 @@ spec:
   image:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- omit .Values "name" "labels" "annotations" "version" "global" "enabled" "image" "imagePullSecrets" | toYaml | nindent 2 }}
+  {{- omit .Values "name" "labels" "annotations" "version" "global" "enabled" "image" "imagePullSecrets" "backup" | toYaml | nindent 2 }}

@@ -22,6 +22,7 @@ const CLUSTER_CHART: &str = "quorate";
 
 const CLUSTER_NOTE: &str = "\
 Every field of the [spec of a QuorateCluster](crds.md#quoratecluster-spec) is a value of this chart.
+So is every field of the [spec of a QuorateBackupSchedule](crds.md#quoratebackupschedule-spec) but `clusterName`, below `backup`.
 Of the fields of an object, the table has only those that the chart sets; the link leads to all of them.
 
 ";
@@ -72,7 +73,8 @@ impl Chart<'_> {
                 .split('.')
                 .try_fold(&self.spec, |object, name| object["properties"].get(name))
                 .is_some();
-            if is_in_spec && !prefix.is_empty() && defaults.get(name).is_none() {
+            let is_linked = is_in_spec && !prefix.is_empty() || prefix == "backup.";
+            if is_linked && defaults.get(name).is_none() {
                 continue;
             }
             let field = self.resolve(field)?;

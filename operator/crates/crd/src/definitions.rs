@@ -6,7 +6,8 @@ use kube::CustomResourceExt;
 use serde_json::{Map, Value, json};
 
 use crate::{
-    CLUSTER_NAME_MAX, QuorateBackup, QuorateBackupSchedule, QuorateCluster, QuorateMember,
+    CLUSTER_NAME_MAX, QuantityText, QuorateBackup, QuorateBackupSchedule, QuorateCluster,
+    QuorateMember,
 };
 
 /// All definitions, as they are sent to the API server.
@@ -40,11 +41,7 @@ fn yaml(definition: &Value) -> String {
 /// The schema of the values of the chart `quorate`: the spec of a cluster and the chart's own
 /// values. With it, helm rejects values that the API server would prune or reject, and names them.
 fn chart_values_schema() -> Value {
-    let definition = definition(&QuorateCluster::crd());
-    let mut schema =
-        definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]
-            .clone();
-    close(&mut schema);
+    let mut schema = spec_as_values(&QuorateCluster::crd());
     let text = |description: &str, most: u32| json!({"description": description, "type": "string", "maxLength": most});
     let words = |description: &str| json!({"description": description, "type": "object", "additionalProperties": {"type": "string"}});
     if let Some(properties) = schema["properties"].as_object_mut() {
@@ -68,10 +65,44 @@ fn chart_values_schema() -> Value {
         properties.insert("global".to_owned(), global);
         properties["image"]["properties"]["pullSecrets"] = secrets.clone();
         properties.insert("imagePullSecrets".to_owned(), secrets);
+        let taken = properties.insert("backup".to_owned(), backup_values_schema());
+        assert!(taken.is_none(), "the chart's value `backup` hides a field of the spec");
     }
     schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
     schema["title"] = json!("Values of quorate");
     schema["required"] = json!(["storage"]);
+    schema
+}
+
+/// The schema of the value `backup`: the spec of a schedule, and the claim that the chart creates.
+fn backup_values_schema() -> Value {
+    let mut schema = spec_as_values(&QuorateBackupSchedule::crd());
+    // The template names what an enabled schedule lacks.
+    schema["required"] = json!([]);
+    if let Some(properties) = schema["properties"].as_object_mut() {
+        properties.remove("clusterName");
+        properties.insert("enabled".to_owned(), json!({"type": "boolean"}));
+        let claim = json!({
+            "type": "object",
+            "additionalProperties": false,
+            "properties": {
+                "create": {"type": "boolean"},
+                "size": {"type": ["integer", "string"], "pattern": QuantityText::PATTERN},
+                "className": {"type": "string", "maxLength": 253},
+                "accessMode": {"enum": ["ReadWriteOnce", "ReadWriteMany"]},
+            },
+        });
+        properties.insert("claim".to_owned(), claim);
+    }
+    schema
+}
+
+/// The schema of a kind's spec, for helm.
+fn spec_as_values(crd: &CustomResourceDefinition) -> Value {
+    let definition = definition(crd);
+    let root = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+    let mut schema = root["properties"]["spec"].clone();
+    close(&mut schema);
     schema
 }
 
