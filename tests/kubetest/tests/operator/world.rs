@@ -17,10 +17,11 @@ use testkit::{Cluster, Etcdctl, Kind, Spec, eventually, report_skipped_test, too
 use crate::control::{Cache, Control, kubectl, run};
 use crate::fake_kubelet::Kubelet;
 
-/// Controllers that the tests need: garbage collection, protection, and service accounts.
+/// Controllers that the tests need: garbage collection, protection, service accounts and roles.
 /// Scheduling and volumes are done by the fake kubelet.
 const CONTROLLERS: &str = "garbage-collector-controller,namespace-controller,disruption-controller,\
-serviceaccount-controller,persistentvolumeclaim-protection-controller,resourcequota-controller";
+serviceaccount-controller,persistentvolumeclaim-protection-controller,resourcequota-controller,\
+clusterrole-aggregation-controller";
 
 /// A job that starts processes. It runs on a thread that ends with the tests, because processes are
 /// killed with the thread that started them, even if the tests are killed.
