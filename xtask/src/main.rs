@@ -37,6 +37,7 @@ mod more;
 mod nextest;
 mod packaged;
 mod paths;
+mod plain_manifests;
 mod qualify;
 mod reference;
 mod release;
@@ -142,9 +143,11 @@ cargo xtask COMMAND
                   of pages, the index of the manual and file sizes; run gofmt, go vet, shellcheck and ruff on
                   the files that xtask/linters-exempt.txt does not list
   docs            build the manual as a site with search in target/docs, and check its links (= make docs)
-  crds            generate crds/ and the charts' CRDs, values schema and RBAC rules from the operator's types
+  crds            generate crds/ and the charts' CRDs, values schema and RBAC rules from the operator's types,
+                  and packaging/kubernetes/operator.yaml from the operator's chart
   bless [CRATE..] record the expected output of tests again, for all crates or the named ones; review the diff;
                   `bless reference` writes only the pages that docs/reference has from the code;
+                  `bless plain-manifests` writes only packaging/kubernetes/operator.yaml;
                   `bless version` writes the version of Cargo.toml into the charts, Containerfiles and examples
   help            print this text; `help variables` lists the environment variables of the tests
 

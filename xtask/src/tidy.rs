@@ -24,7 +24,7 @@ mod syntax;
 pub(crate) mod version;
 
 use crate::edges::CRATES;
-use crate::{Result, paths, reference, suites, upstream};
+use crate::{Result, paths, plain_manifests, reference, suites, upstream};
 use graph::Graph;
 
 /// `cargo xtask tidy`
@@ -53,6 +53,11 @@ pub(crate) fn command() -> Result<()> {
     problems.extend(upstream::check(&texts, &upstream::version()?));
     problems.extend(version::check(&texts));
     problems.extend(reference::check());
+    problems.extend(plain_manifests::check().unwrap_or_else(|| {
+        let skipped = "the plain manifests are not checked: helm is missing; run `make tools`";
+        // CI builds helm next to this check, and the suite `operator` compares them too.
+        linters::skip(skipped, false)
+    }));
     if problems.is_empty() {
         println!(
             "tidy: {} crates, {} packages with their dependencies, no problems",
