@@ -12,12 +12,17 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use testkit::{report_skipped_test, tool};
 
+use crate::operator::{Operator, Options};
 use crate::world::{Ns, World, workspace, world};
 
+mod availability;
+mod backups;
 mod crd_deletion;
 mod image_policy;
+mod plain_manifests;
 mod released_values;
 pub(crate) mod switches;
+mod user_roles;
 
 /// Time for a controller to process a change.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -89,13 +94,49 @@ fn restricted(world: &'static World, word: &str) -> Ns {
     namespace
 }
 
+/// Installs the release `quorate-operator` for its own namespace, with further values.
+fn install_for_namespace(world: &World, n: &str, values: &[&str]) -> String {
+    let path = chart("quorate-operator").display().to_string();
+    let own = format!("--set=watchNamespace={n},crds.install=false");
+    let install = ["install", "quorate-operator", &path, "-n", n, &own, WITHOUT_POLICY];
+    ok(world, &[&install, values].concat())
+}
+
+/// The Pod template of the Deployment `quorate-operator`.
+fn pod_template(world: &World, n: &str) -> Value {
+    let template = "--output=jsonpath={.spec.template}";
+    let text = world.kubectl(&["-n", n, "get", "deployment", "quorate-operator", template]);
+    serde_json::from_str(&text).expect("kubectl prints JSON")
+}
+
+/// Starts the operator with the ServiceAccount, the flags and the variables of that Deployment, on a node
+/// with the name of the namespace. It watches only this namespace, because the others belong to other
+/// tests.
+fn start_replica(world: &World, n: &str, more_flags: &[&str]) -> Operator {
+    let pod = &pod_template(world, n)["spec"];
+    let container = &pod["containers"][0];
+    let text = |value: &Value| value.as_str().expect("a string").to_owned();
+    let mut flags: Vec<_> = container["args"].as_array().expect("flags").iter().map(text).collect();
+    flags.retain(|flag| !flag.starts_with("--metrics-bind-address"));
+    for variable in container["env"].as_array().expect("variables") {
+        let is_node = variable["valueFrom"]["fieldRef"]["fieldPath"] == "spec.nodeName";
+        if let Some(name) = text(&variable["name"]).strip_prefix("QUORATE_OWN_") {
+            let value = if is_node { n.to_owned() } else { text(&variable["value"]) };
+            flags.push(format!("--own-{}={value}", name.to_lowercase().replace('_', "-")));
+        }
+    }
+    flags.extend(more_flags.iter().map(|flag| (*flag).to_owned()));
+    let account = Some((n.to_owned(), text(&pod["serviceAccountName"])));
+    Operator::start(world, &Options { flags, account, ..Options::of(n) })
+}
+
 /// Values of the operator's chart that change its objects. Those that need
 /// CustomResourceDefinitions of other projects are only rendered.
 const RENDERED_VALUES: [(&[&str], bool); 6] = [
     (&[], true),
     (
         &[
-            "replicas=2",
+            "replicas=3",
             "podLabels.team=a",
             "podAnnotations.note=a",
             "nodeSelector.disk=fast",

@@ -90,7 +90,9 @@ impl Operator {
                 .expect("the task does not panic")
         });
         let kubeconfig = world.dir().join(format!("operator-{number}.kubeconfig"));
-        write_kubeconfig(&kubeconfig, &proxy.url);
+        // As in a Pod, the operator's own namespace is that of its ServiceAccount.
+        let own = options.account.as_ref().map_or("default", |(namespace, _)| namespace);
+        write_kubeconfig(&kubeconfig, &proxy.url, own);
         let log = world.dir().join(format!("operator-{}-{number}.log", options.namespace));
         let child = spawn(&kubeconfig, &log, options);
         if let Some(calls) = world.kubelet.member_proxy(&options.namespace) {
@@ -337,12 +339,12 @@ fn install_permissions(world: &World, account: &str, namespaced: bool) {
         "roleRef": {"apiGroup": group, "kind": "Role", "name": account}, "subjects": subjects}));
 }
 
-fn write_kubeconfig(path: &std::path::Path, url: &str) {
+fn write_kubeconfig(path: &std::path::Path, url: &str, namespace: &str) {
     let config = json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "proxy",
         "clusters": [{"name": "proxy", "cluster": {"server": url}}],
         "users": [{"name": "operator", "user": {}}],
-        "contexts": [{"name": "proxy", "context": {"cluster": "proxy", "user": "operator"}}],
+        "contexts": [{"name": "proxy", "context": {"cluster": "proxy", "user": "operator", "namespace": namespace}}],
     });
     fs::write(path, config.to_string()).expect("the test directory is writable");
 }

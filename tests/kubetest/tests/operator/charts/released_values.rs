@@ -28,6 +28,20 @@ fn the_charts_render_with_the_values_of_the_last_release() {
         assert!(rendered.contains(&expected), "{commit}, {name}: {rendered}");
         if name == "quorate-operator" {
             assert_pulls_only_from_a_named_registry(world, &dir);
+            // New settings have their defaults, and the old default of one replica stays.
+            for line in ["kind: PriorityClass", "tolerationSeconds: 20", "aggregate-to-edit"] {
+                assert!(rendered.contains(line), "{line}");
+            }
+            assert!(!rendered.contains("kind: PodDisruptionBudget"));
+            let two =
+                ok(world, &["template", "old", &dir.display().to_string(), "--set=replicas=2"]);
+            assert!(two.contains("kind: PodDisruptionBudget"));
+        } else {
+            let backups = "--set=backup.enabled=true,backup.claim.create=true";
+            let rendered = ok(world, &["template", "old", &dir.display().to_string(), backups]);
+            for line in ["schedule: 0 3 * * *", "storage: \"20Gi\"", "[ReadWriteOnce]"] {
+                assert!(rendered.contains(line), "{line}: {rendered}");
+            }
         }
     }
     assert_pulls_only_from_a_named_registry(world, &chart("quorate-operator"));

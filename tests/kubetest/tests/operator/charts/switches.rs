@@ -17,6 +17,11 @@ const CONTAINER: &str = "/spec/template/spec/containers/0";
 const POD: &str = "/spec/template/spec";
 const MONITORED: &[&str] = &["metrics.serviceMonitor.enabled=true"];
 const ALERTING: &[&str] = &["metrics.prometheusRule.enabled=true"];
+const TO_VIEW: &str = "/metadata/labels/rbac.authorization.k8s.io~1aggregate-to-view";
+const TO_EDIT: &str = "/metadata/labels/rbac.authorization.k8s.io~1aggregate-to-edit";
+const SCHEDULE: &str = "QuorateBackupSchedule";
+const CLAIM: &str = "PersistentVolumeClaim";
+const ON_CLAIM: &[&str] = &["backup.enabled=true", "backup.claim.create=true"];
 const SHOWN: &[&str] = &["dashboard.enabled=true"];
 
 /// The values of the operator's chart. `CONTAINER` and `POD` in a JSON pointer stand for these
@@ -68,7 +73,7 @@ const OPERATOR: &[Switch] = &[
     ),
     ("watchNamespace=shop", &[], "Deployment", "CONTAINER/args/0", r#"["--namespace=shop"]"#),
     ("watchNamespace=shop", &["rbac.clusterReads=false"], "ClusterRole", "/metadata/name", "[]"),
-    ("watchNamespaces={a,b}", &[], "Role", "/metadata/namespace", r#"["a","a","b","b"]"#),
+    ("watchNamespaces={a,b}", &[], "Role", "/metadata/namespace", r#"["default","a","a","b","b"]"#),
     ("watchNamespace=a\\,b", &[], "Deployment", "CONTAINER/args/0", r#"["--namespace=a,b"]"#),
     (
         "watchNamespaces={a,b}",
@@ -105,7 +110,31 @@ const OPERATOR: &[Switch] = &[
         "POD/imagePullSecrets",
         r#"[[{"name":"a"},{"name":"b"}]]"#,
     ),
-    ("replicas=2", &[], "Deployment", "/spec/replicas", "[2]"),
+    ("replicas=3", &[], "Deployment", "/spec/replicas", "[3]"),
+    ("replicas=1", &[], "PodDisruptionBudget", "/metadata/name", "[]"),
+    ("podDisruptionBudget.enabled=false", &[], "PodDisruptionBudget", "/metadata/name", "[]"),
+    ("rbac.create=false", &[], "PodDisruptionBudget", "/metadata/name", "[]"),
+    ("priorityClass.create=false", &[], "PriorityClass", "/metadata/name", "[]"),
+    ("priorityClass.create=false", &[], "Deployment", "POD/priorityClassName", "[]"),
+    ("priorityClassName=high", &[], "PriorityClass", "/metadata/name", "[]"),
+    ("rbac.aggregate=false", &[], "ClusterRole", TO_VIEW, "[]"),
+    ("rbac.aggregate=false", &[], "ClusterRole", TO_EDIT, "[]"),
+    ("migration.allowedHosts={10.1.*}", &[], "ClusterRole", TO_EDIT, "[]"),
+    (
+        "tolerations[0].key=node.kubernetes.io/unreachable",
+        &[],
+        "Deployment",
+        "POD/tolerations/1/key",
+        r#"["node.kubernetes.io/not-ready"]"#,
+    ),
+    ("tolerations[0].key=pool", &[], "Deployment", "POD/tolerations/2/tolerationSeconds", "[20]"),
+    (
+        "affinity.podAntiAffinity.any=a",
+        &["affinity.nodeAffinity.any=a"],
+        "Deployment",
+        "POD/affinity/podAntiAffinity/preferredDuringSchedulingIgnoredDuringExecution",
+        "[]",
+    ),
     ("log.format=text", &[], "Deployment", "CONTAINER/args/5", r#"["--log-format=text"]"#),
     (
         "log.level=debug",
@@ -331,6 +360,46 @@ const OPERATOR: &[Switch] = &[
 
 /// The values of the cluster's chart.
 const CLUSTER: &[Switch] = &[
+    (
+        "backup.enabled=true",
+        &["backup.claim.create=true"],
+        SCHEDULE,
+        "/spec/clusterName",
+        r#"["q"]"#,
+    ),
+    ("backup.schedule=@hourly", ON_CLAIM, SCHEDULE, "/spec/schedule", r#"["@hourly"]"#),
+    ("backup.retention.count=3", ON_CLAIM, SCHEDULE, "/spec/retention/count", "[3]"),
+    (
+        "backup.claim.create=true",
+        &["backup.enabled=true", "backup.store.volume.claimName=mine"],
+        CLAIM,
+        "/metadata/name",
+        r#"["mine"]"#,
+    ),
+    ("backup.claim.size=1Ti", ON_CLAIM, CLAIM, "/spec/resources/requests/storage", r#"["1Ti"]"#),
+    ("backup.claim.className=slow", ON_CLAIM, CLAIM, "/spec/storageClassName", r#"["slow"]"#),
+    (
+        "backup.claim.accessMode=ReadWriteMany",
+        ON_CLAIM,
+        CLAIM,
+        "/spec/accessModes/0",
+        r#"["ReadWriteMany"]"#,
+    ),
+    ("backup.claim.accessMode=ReadWriteMany", ON_CLAIM, SCHEDULE, "/spec/podTemplate", "[]"),
+    (
+        "podTemplate.runtimeClassName=a",
+        ON_CLAIM,
+        SCHEDULE,
+        "/spec/podTemplate/runtimeClassName",
+        r#"["a"]"#,
+    ),
+    (
+        "backup.podTemplate.schedulerName=own",
+        &["backup.enabled=true", "backup.claim.create=true", "podTemplate.schedulerName=a"],
+        SCHEDULE,
+        "/spec/podTemplate/schedulerName",
+        r#"["own"]"#,
+    ),
     ("service.type=NodePort", &[], "QuorateCluster", "/spec/service/type", r#"["NodePort"]"#),
     ("peerService.labels.a=b", &[], "QuorateCluster", "/spec/peerService/labels/a", r#"["b"]"#),
     ("storage.size=8589934592", &[], "QuorateCluster", "/spec/storage/size", "[8589934592]"),
@@ -425,7 +494,7 @@ const HELM_VALUE: &str = "enabled";
 
 type Documents = Vec<Value>;
 
-fn documents(text: &str) -> Documents {
+pub(super) fn documents(text: &str) -> Documents {
     text.split("\n---")
         .map(|document| {
             serde_yaml::from_str(document).unwrap_or_else(|error| panic!("{error}: {document}"))
