@@ -64,8 +64,8 @@ pub struct Flags {
     /// which an operator for all namespaces respects]
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub leader_elect_name: String,
-    /// The lease expires this long after its last renewal [default: 10 more than
-    /// --leader-elect-renew-deadline]
+    /// Lifetime of the lease after its last renewal, by default 10 more than
+    /// --leader-elect-renew-deadline
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     leader_elect_lease_duration: Option<Duration>,
     /// The leader stops acting this long after its last renewal
