@@ -361,6 +361,14 @@ const OPERATOR: &[Switch] = &[
 /// The values of the cluster's chart.
 const CLUSTER: &[Switch] = &[
     (
+        "rollout.haltAfterFirst=true",
+        &[],
+        "QuorateCluster",
+        "/spec/rollout/haltAfterFirst",
+        "[true]",
+    ),
+    ("placement.spread=Zones", &[], "QuorateCluster", "/spec/placement/spread", r#"["Zones"]"#),
+    (
         "backup.enabled=true",
         &["backup.claim.create=true"],
         SCHEDULE,
