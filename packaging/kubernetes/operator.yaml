@@ -266,6 +266,7 @@ rules:
   - nodes
   verbs:
   - list
+  - watch
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
