@@ -21,6 +21,8 @@ pub(crate) type Part<T> = Option<T>;
 pub(crate) enum Nodes {
     /// at least one that stays
     Some,
+    /// the volume belongs to a node that stays
+    Local,
     /// the volume belongs to a node that is cordoned or being removed
     Leaving(Leaving),
     /// there is none, and the volume belonged to one
@@ -116,6 +118,20 @@ impl ClusterObjects {
         let pod = self.pod(member.metadata.name.as_ref()?);
         let node = pod.and_then(|pod| pod.spec.as_ref()?.node_name.as_ref());
         node.or_else(|| member.status.as_ref()?.node.as_ref())
+    }
+
+    /// What was read of the nodes for a member's volume.
+    pub(crate) fn nodes_of(&self, member: &QuorateMember) -> Option<&Nodes> {
+        self.nodes.get(self.claim(member.metadata.name.as_ref()?)?.metadata.uid.as_ref()?)
+    }
+
+    /// Whether a member's volume belongs to a node; `None` if that was never read.
+    pub(crate) fn has_local_volume(&self, member: &QuorateMember) -> Option<bool> {
+        match self.nodes_of(member) {
+            Some(Nodes::Local | Nodes::Leaving(_) | Nodes::None) => Some(true),
+            Some(Nodes::Some | Nodes::NoneNow(_)) => Some(false),
+            Some(Nodes::Unread) | None => member.status.as_ref()?.local_volume,
+        }
     }
 
     /// Whether the Pod belongs to a deleted member of the same name. The garbage collector deletes

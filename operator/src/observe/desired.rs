@@ -99,6 +99,7 @@ pub(crate) fn policy(cluster: &QuorateCluster) -> planner::Policy {
         accept_outage: membership.accept_outage.unwrap_or(is_single),
         budget: spec.pod_disruption_budget.enabled,
         evict_with_outage: evictions.map_or(may_evict, |set| set == crd::WithoutTolerance::Allow),
+        guard_local_voter: may_evict && evictions.is_none(),
         ..defaults
     }
 }

@@ -4,7 +4,7 @@ use crd::{
     LEAD_ANNOTATION, OperationKind, QuorateMember, STOP_ACCEPTED, STOP_ANNOTATION, is_request,
 };
 use health::{Cause, Finding};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, Toleration};
 use kube::ResourceExt as _;
 use manifests::{
     CLUSTER_RESTART_ANNOTATION, HostTemplate, MEMBER_RESTART_ANNOTATION, awaits_restart,
@@ -109,6 +109,7 @@ pub(super) fn member_object(
         data_differs: status.is_some_and(|status| status.data_differs),
         failed_since_ms: status.and_then(|status| status.failed_since.as_ref()).map(ms),
         place: place(objects, member),
+        has_local_volume: objects.has_local_volume(member) == Some(true),
         leaving_node: leaving_node(objects, member, now_ms),
         stop: match member.annotations().get(STOP_ANNOTATION) {
             Some(value) if value == STOP_ACCEPTED => Stop::Accepted,
@@ -160,17 +161,31 @@ fn leaving_node(
 ) -> Option<LeavingNode> {
     let known_ms =
         member.status.as_ref().and_then(|status| status.node_leaving_since.as_ref()).map(ms);
-    let nodes = match (&objects.claims, objects.claim(&member.name_any())) {
-        (None, _) => &Nodes::Unread,
-        (Some(_), claim) => objects.nodes.get(claim?.metadata.uid.as_ref()?)?,
+    // After a stop the time starts again. The successor of a member that tolerates the cordon could
+    // get the same node.
+    let is_stopped =
+        member.annotations().get(STOP_ANNOTATION).is_some_and(|stop| stop == STOP_ACCEPTED);
+    if is_stopped || member.spec.template.pod_template.tolerations.iter().any(tolerates_cordon) {
+        return None;
+    }
+    let nodes = match objects.claims {
+        None => Some(&Nodes::Unread),
+        Some(_) => objects.nodes_of(member),
     };
     let (since_ms, is_removed) = match nodes {
-        Nodes::Leaving(why) => (known_ms.unwrap_or(now_ms), *why == Leaving::Removed),
-        Nodes::None => (known_ms?, true),
-        Nodes::Unread => (known_ms?, false),
-        Nodes::Some | Nodes::NoneNow(_) => return None,
+        Some(Nodes::Leaving(why)) => (known_ms.unwrap_or(now_ms), *why == Leaving::Removed),
+        // Provisioners of local volumes delete the claim with its Node.
+        Some(Nodes::None) | None => (known_ms?, true),
+        Some(Nodes::Unread) => (known_ms?, false),
+        Some(Nodes::Some | Nodes::Local | Nodes::NoneNow(_)) => return None,
     };
     Some(LeavingNode { since_ms, is_removed })
+}
+
+fn tolerates_cordon(toleration: &Toleration) -> bool {
+    let key = toleration.key.as_deref().unwrap_or_default();
+    let effect = toleration.effect.as_deref().unwrap_or_default();
+    matches!(key, "" | "node.kubernetes.io/unschedulable") && matches!(effect, "" | "NoSchedule")
 }
 
 pub(super) fn probe(

@@ -27,15 +27,17 @@ pub(crate) fn running_version(pod: &Pod) -> Option<Version> {
 pub(crate) fn pod_facts(pod: &Pod, warning: Option<&String>, now_ms: u64) -> PodFacts {
     let annotation = |name: &str| pod.annotations().get(name).cloned();
     let gone_by = pod.metadata.deletion_timestamp.as_ref().map(ms);
+    let start = match annotation(manifests::START_ANNOTATION).as_deref() {
+        Some("new") => Start::New,
+        Some("recover") => Start::Recover,
+        Some("reserve") => Start::Reserve,
+        _ => Start::Existing,
+    };
+    let phase = pod_phase(pod, now_ms);
     PodFacts {
         uid: pod.uid().unwrap_or_default(),
         revision: pod.labels().get(manifests::REVISION_LABEL).cloned().unwrap_or_default(),
-        start: match annotation(manifests::START_ANNOTATION).as_deref() {
-            Some("new") => Start::New,
-            Some("recover") => Start::Recover,
-            Some("reserve") => Start::Reserve,
-            _ => Start::Existing,
-        },
+        start,
         restart: None,
         membership: annotation(manifests::MEMBERSHIP_ANNOTATION),
         labelled: pod.labels().contains_key(manifests::CLUSTER_LABEL)
@@ -44,7 +46,7 @@ pub(crate) fn pod_facts(pod: &Pod, warning: Option<&String>, now_ms: u64) -> Pod
             .labels()
             .get(manifests::VOTER_LABEL)
             .is_some_and(|value| value == "true"),
-        phase: pod_phase(pod, now_ms),
+        phase: if start == Start::Reserve { reservation_phase(pod, phase) } else { phase },
         starting: is_starting(pod, now_ms),
         loading_since_ms: loading_since_ms(pod),
         // A deletion's timestamp is the end of the grace period.
@@ -53,6 +55,20 @@ pub(crate) fn pod_facts(pod: &Pod, warning: Option<&String>, now_ms: u64) -> Pod
         node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
         problem: pod_warnings::problem(pod, warning),
         unready_sidecar: unready_sidecar(pod, now_ms),
+    }
+}
+
+/// Only the success of its container proves a reservation. A kubelet may reject the Pod, and sidecars
+/// may keep it running.
+fn reservation_phase(pod: &Pod, phase: PodPhase) -> PodPhase {
+    let own = statuses(pod).find(|status| status.name == manifests::CONTAINER);
+    let exit = own.and_then(|own| own.state.as_ref()?.terminated.as_ref());
+    match (phase, exit.map(|exit| exit.exit_code)) {
+        (PodPhase::Terminating, _) => phase,
+        (_, Some(0)) => PodPhase::Ended,
+        (_, Some(_)) | (PodPhase::Ended, None) => PodPhase::CrashLooping { restarts: 0 },
+        (PodPhase::Running { .. }, None) => PodPhase::Pending(Pending::Starting),
+        (_, None) => phase,
     }
 }
 
@@ -316,6 +332,30 @@ mod tests {
             let facts = pod_facts(&serde_json::from_value(pod).expect("a Pod"), None, now_ms);
             assert!(matches!(facts.phase, PodPhase::Running { .. }));
             assert_eq!(facts.unready_sidecar.as_deref(), unready);
+        }
+    }
+
+    #[test]
+    fn a_reservation_has_ended_only_if_its_container_has_succeeded() {
+        let failed = PodPhase::CrashLooping { restarts: 0 };
+        for (phase, exit_code, expected) in [
+            ("Succeeded", Some(0), PodPhase::Ended),
+            ("Running", Some(0), PodPhase::Ended),
+            ("Running", Some(1), failed),
+            ("Failed", None, failed),
+            ("Running", None, PodPhase::Pending(Pending::Starting)),
+        ] {
+            let own = exit_code.map(|code| {
+                serde_json::json!([{"name": "quorate", "image": "", "imageID": "", "ready": false,
+                    "restartCount": 0, "state": {"terminated": {"exitCode": code}}}])
+            });
+            let pod = serde_json::json!({
+                "metadata": {"annotations": {manifests::START_ANNOTATION: "reserve"}},
+                "spec": {"containers": [], "restartPolicy": "Never"},
+                "status": {"phase": phase, "containerStatuses": own},
+            });
+            let pod = serde_json::from_value(pod).unwrap();
+            assert_eq!(pod_facts(&pod, None, 0).phase, expected, "{phase} {exit_code:?}");
         }
     }
 }

@@ -53,7 +53,7 @@ pub(crate) async fn read_volume_nodes(
 }
 
 /// Bound claims of members that do not respond and whose Pods are unschedulable, and of those
-/// whose node is leaving, or was when it was last read.
+/// whose node is leaving, or was when it was last read, and the claim of a single member.
 fn in_question<'a>(
     objects: &'a ClusterObjects,
     responses: &'a MemberResponses,
@@ -65,8 +65,14 @@ fn in_question<'a>(
         let is_pending = !responses.by_member.contains_key(&name)
             && objects.pod(&name).is_some_and(|pod| finds_no_node(pod));
         let was_leaving = member.status.iter().any(|status| status.node_leaving_since.is_some());
-        let is_leaving = objects.node_of(member).and_then(|node| nodes.get(node)?.1).is_some();
-        let asked_for = (is_pending || was_leaving || is_leaving) && volume_name(claim).is_some();
+        let node = objects.node_of(member).and_then(|node| nodes.get(node));
+        let is_leaving = node.as_ref().is_some_and(|(_, leaving)| leaving.is_some());
+        // Once for each member, and only with the permission to read nodes.
+        let may_be_local = objects.cluster.spec.replicas == 1
+            && node.is_some()
+            && member.status.iter().any(|status| status.local_volume.is_none());
+        let asked_for = (is_pending || was_leaving || is_leaving || may_be_local)
+            && volume_name(claim).is_some();
         asked_for.then_some(claim.as_ref())
     })
 }
@@ -129,9 +135,12 @@ async fn look(client: &Client, claim: &PersistentVolumeClaim) -> Result<Nodes, k
             continue;
         }
         let found = nodes.list(&matching.limit(NODES_READ_MAX)).await?.items;
-        let reasons: Option<Vec<Leaving>> = found.iter().map(leaving).collect();
-        match reasons.filter(|_| found.len() < NODES_READ_MAX as usize) {
+        if found.len() >= NODES_READ_MAX as usize {
+            return Ok(Nodes::Some);
+        }
+        match found.iter().map(leaving).collect::<Option<Vec<Leaving>>>() {
             Some(reasons) => weakest = reasons.into_iter().chain(weakest).min(),
+            None if found.len() == 1 => return Ok(Nodes::Local),
             None => return Ok(Nodes::Some),
         }
     }
@@ -161,7 +170,7 @@ fn place(term: &NodeSelectorTerm) -> String {
 fn outlives_nodes(term: &NodeSelectorTerm) -> bool {
     let wide = |wanted: &NodeSelectorRequirement| {
         let key = wanted.key.rsplit('/').next();
-        matches!(key, Some("zone" | "region"))
+        matches!(key, Some("zone" | "region" | "location"))
     };
     let fields = term.match_fields.iter().flatten().count();
     let mut labels = term.match_expressions.iter().flatten().peekable();

@@ -63,6 +63,7 @@ pub(crate) fn member_status(
     if let Some(object) = object {
         new.health = health(&object.probe);
         new.node.clone_from(&object.place.node);
+        new.local_volume = objects.has_local_volume(member);
         new.zone.clone_from(&object.place.zone);
         let leaving_ms = object.leaving_node.map(|node| node.since_ms);
         new.node_leaving_since = kept(&old.node_leaving_since, leaving_ms);

@@ -531,7 +531,7 @@ pub struct DisruptionBudget {
     #[serde(default = "yes")]
     pub enabled: bool,
 
-    /// Whether voters of a cluster with one or two voters may be evicted. Default: Allow with one replica on a volume claim, otherwise Refuse.
+    /// Whether voters of a cluster with one or two voters may be evicted. Default: Allow with one replica on a volume claim, otherwise Refuse. By default, a single member on a local volume is moved to another node first, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub without_tolerance: Option<WithoutTolerance>,
 }

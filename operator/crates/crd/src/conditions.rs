@@ -156,6 +156,8 @@ names! {
         ReplacementDue,
         /// The only node that can use a member's volume is cordoned or being removed.
         NodeLeaving,
+        /// A member is not restarted, because it could not start again on its cordoned node.
+        NodeCordoned,
         /// No node accepts the successor of a member.
         NoSpareNode,
         /// A node or zone has more voters than spec.placement.spread allows.

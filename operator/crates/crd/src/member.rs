@@ -170,6 +170,10 @@ pub struct QuorateMemberStatus {
     #[schemars(length(max = 63))]
     pub zone: Option<String>,
 
+    /// Whether the member's volume belongs to a node. Not set unless that has mattered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local_volume: Option<bool>,
+
     /// Time since which the only node that can use the member's volume has been cordoned, or is being removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_leaving_since: Option<Time>,

@@ -3,7 +3,7 @@
 //! The Event of a reason is a Warning exactly if it has a command. The same reason may need nobody
 //! at first, or while the operator has a remedy, and get its command later.
 
-use crate::facts::{Facts, Replacement, Trial, answer, pod};
+use crate::facts::{Facts, PROVISIONING_MS, Replacement, Trial, answer, has_usable_volume, pod};
 use crate::{
     AlarmKind, Broken, MemberObject, OperationKind, Part, RecoveryRefused, Replace, Request,
     RestartOf, WaitingOn,
@@ -11,9 +11,6 @@ use crate::{
 
 /// A pull is retried, a leader is elected and a gate of a load balancer opens within this time.
 const BRIEF_MS: u64 = 60_000;
-
-/// An autoscaler adds a node, and a provider a volume, within this time.
-const PROVISIONING_MS: u64 = 300_000;
 
 /// The first failures of an action are usually a restart of the API server, or an election.
 const FAILURES_TOLERATED: u32 = 2;
@@ -49,9 +46,16 @@ pub(crate) fn command(facts: &Facts<'_>, reason: &WaitingOn) -> Option<String> {
         | WaitingOn::AdoptionIncomplete { .. }
         | WaitingOn::Migrating { .. }
         | WaitingOn::AwaitingApproval { .. }
-        | WaitingOn::MemberStopped { .. }
         | WaitingOn::RecoveryRefused(RecoveryRefused::NotLost | RecoveryRefused::UnderWay { .. }) => {
             None
+        }
+        WaitingOn::MemberStopped { member } => {
+            let is_lost = object.is_some_and(|object| !has_usable_volume(object));
+            is_lost.then(|| format!("kubectl describe pvc data-{member}"))
+        }
+        WaitingOn::NodeCordoned { .. } => {
+            let node = object?.place.node.as_ref()?;
+            is_left_alone().then(|| format!("kubectl uncordon {node}"))
         }
         WaitingOn::DeletionProtected => Some(patch(r#"{"deletionProtection":false}"#)),
         WaitingOn::OutageNotAccepted { .. } => {
@@ -183,8 +187,8 @@ pub(crate) fn command(facts: &Facts<'_>, reason: &WaitingOn) -> Option<String> {
 /// The operator replaces this member, now or when its time is up, or the member is only restarting.
 fn has_remedy(facts: &Facts<'_>, object: &MemberObject) -> bool {
     let is_leaving = facts.operation().and_then(|operation| operation.kind.leaving());
-    let is_replaced = facts.move_due_in_ms(object).is_some()
-        || is_leaving == Some(&object.name)
+    let is_planned = facts.move_due_in_ms(object).is_some() || is_leaving == Some(&object.name);
+    let is_replaced = is_planned && (facts.serves(object) || facts.may_remove(object))
         || matches!(facts.replacement(object), Replacement::Later { .. } | Replacement::Now { .. });
     let acts = facts.membership.is_some() && !facts.observed.desired.paused;
     acts && (is_replaced || facts.is_on_its_way(object))

@@ -757,11 +757,9 @@ impl SafetyCheck<'_> {
                     "a claim that a user has created again is not deleted",
                 )?;
                 let deletes = self.observed.desired.retention == Retention::Delete;
-                let is_unused = matches!(volume, Some(Volume::Present(v)) if v.phase == VolumePhase::Pending)
-                    && self.object(name).is_some_and(|object| object.last_version.is_none());
                 require(
-                    deletes || is_unused && !self.is_deleted(),
-                    "a claim is deleted only if its retention is Delete, or it never had a volume",
+                    deletes || self.is_needless_successor(name),
+                    "a volume is deleted only if its retention is Delete, or it is a needless copy",
                 )
             }
             Action::ReleaseVolume { name, .. } => {

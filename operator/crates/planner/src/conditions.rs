@@ -410,6 +410,12 @@ impl Evictions {
                 "every eviction is refused, because no voter may be lost; to allow evictions, set \
                  spec.podDisruptionBudget.withoutTolerance to Allow",
             ),
+            Budget::Present(_) if few => (
+                Truth::False,
+                "NoTolerance",
+                "the only voter has a local volume, so a drain waits until the operator has moved it \
+                 to another node",
+            ),
             Budget::Present(_) => (
                 Truth::False,
                 "NoTolerance",

@@ -32,6 +32,9 @@ pub(crate) use routes::Route;
 /// within a minute. Anything longer is a failure.
 const PREPARING_MAX_MS: u64 = 120_000;
 
+/// An autoscaler adds a node, and a provider a volume, within this time.
+pub(crate) const PROVISIONING_MS: u64 = 300_000;
+
 pub(crate) struct Facts<'a> {
     pub observed: &'a Observed,
     pub policy: &'a Policy,

@@ -11,7 +11,7 @@ use crate::facts::{answer, has_disk_fault, is_terminating};
 use crate::waiting::{Span, release};
 use crate::{
     Action, Broken, MemberObject, Observed, OperationKind, Outcome, Pending, Pod, PodFacts,
-    PodPhase, Probe, Replace, Retention, WaitingOn,
+    PodPhase, Probe, Replace, Retention, Stop, WaitingOn,
 };
 
 /// Shorter durations are not shown, because most starts take less.
@@ -40,6 +40,15 @@ impl WaitingOn {
                 "{self}; `kubectl quorate start {} {member}` starts it again",
                 observed.desired.cluster
             )),
+            WaitingOn::QuorumNotRunning { voters, answering, needed, .. } => {
+                let stopped = observed.members.iter().find(|object| object.stop == Stop::Accepted);
+                stopped.map(|stopped| {
+                    format!(
+                        "{answering} of {voters} voters run, {needed} are needed; {} has its data, but is stopped as requested",
+                        stopped.name
+                    )
+                })
+            }
             WaitingOn::NothingCommits => Some(nothing_commits(observed)),
             // A process that hangs on its disk keeps its Pod as a lost node does.
             WaitingOn::ReplacementDue { member, why: Replace::NodeSilent, .. }

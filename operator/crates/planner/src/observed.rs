@@ -205,6 +205,8 @@ pub struct MemberObject {
     /// of the last plan.
     pub failed_since_ms: Option<u64>,
     pub place: Place,
+    /// Its volume is known to belong to a node. This is read only for a single voter.
+    pub has_local_volume: bool,
     pub leaving_node: Option<LeavingNode>,
     pub stop: Stop,
     /// A user has requested that it becomes the leader.
@@ -329,7 +331,8 @@ pub enum Start {
     /// Its data becomes a cluster of one before it starts (`quorate util recover`, which keeps a
     /// copy).
     Recover,
-    /// It does not start: its Pod only takes a node and a volume, before the member is added.
+    /// It does not start: its Pod only takes a node and a volume, before the member is added. The
+    /// phase of such a Pod is `Ended` exactly if its container has succeeded.
     Reserve,
 }
 

@@ -346,7 +346,7 @@ impl<'a> Planner<'a> {
         let mut revision = target.clone();
         let is_unfit = self.facts.rejected(name, &target)
             || self.facts.is_too_new(&target)
-            || self.facts.is_withheld(name, &target);
+            || matches!(self.facts.trial_for(name, &target), Trial::Withheld | Trial::Fails);
         if is_unfit && let Some(runs) = self.facts.other_revision(name, &target) {
             self.is_delayed(&Action::EnsureMemberObject {
                 name: name.to_owned(),
@@ -607,13 +607,8 @@ impl<'a> Planner<'a> {
         let name = object.name.clone();
         if let Some(volume) = volume(object) {
             let uid = volume.uid.clone();
-            // Every long cordon without a spare node would leave such a claim.
-            let never_had_data = volume.phase == VolumePhase::Pending
-                && object.last_version.is_none()
-                && object.place.node.is_none()
-                && object.last_role != Some(Role::Voter);
-            let retains = self.facts.observed.desired.retention == Retention::Retain;
-            let keeps = retains && !never_had_data || volume.recreated;
+            let keeps =
+                self.facts.observed.desired.retention == Retention::Retain || volume.recreated;
             // An adopted volume whose member is not in the membership is not changed.
             let others = volume.cluster_uid != self.facts.observed.desired.uid;
             let goes = others || volume.phase == VolumePhase::Terminating;

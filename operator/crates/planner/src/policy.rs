@@ -32,6 +32,8 @@ pub struct Policy {
     /// With one or two voters, let the disruption budget allow evictions, each of which is an
     /// outage.
     pub evict_with_outage: bool,
+    /// Nevertheless move a single voter on a local volume to another node before it is evicted.
+    pub guard_local_voter: bool,
 }
 
 impl Default for Policy {
@@ -48,6 +50,7 @@ impl Default for Policy {
             accept_outage: false,
             budget: true,
             evict_with_outage: false,
+            guard_local_voter: false,
         }
     }
 }

@@ -51,6 +51,8 @@ pub enum Refusal {
     LosesData,
     /// It reads or repairs its data, or these differ from those of the others.
     Repairs,
+    /// It could not start again on its node.
+    NodeLeaves,
     Migrates,
     Paused,
 }
@@ -79,6 +81,7 @@ impl Display for Refusal {
             Refusal::Repairs => f.write_str(
                 "it is reading or repairing its data, or has data that a restart could destroy",
             ),
+            Refusal::NodeLeaves => f.write_str("it could not start again, because the only node that can use its volume is cordoned"),
             Refusal::Migrates => f.write_str("a migration is in progress"),
             Refusal::Paused => f.write_str("spec.paused is set"),
         }

@@ -123,6 +123,8 @@ pub enum WaitingOn {
         /// Until the member is replaced; 0 if that is due.
         in_ms: u64,
     },
+    /// A member is not restarted, because it could not start again on its cordoned node.
+    NodeCordoned { member: String },
     /// No node accepts the successor of a voter.
     NoSpareNode { member: String, old: String },
     /// A node or zone has more voters than the spec allows. It blocks nothing.
@@ -423,6 +425,7 @@ impl WaitingOn {
             WaitingOn::LearnerCatchingUp { .. } => "LearnerCatchingUp",
             WaitingOn::ReplacementDue { .. } => "ReplacementDue",
             WaitingOn::NodeLeaving { .. } => "NodeLeaving",
+            WaitingOn::NodeCordoned { .. } => "NodeCordoned",
             WaitingOn::NoSpareNode { .. } => "NoSpareNode",
             WaitingOn::SpreadNotMet { .. } => "SpreadNotMet",
             WaitingOn::MemberStopped { .. } => "MemberStopped",
@@ -478,6 +481,7 @@ impl WaitingOn {
             | WaitingOn::LearnerCatchingUp { member, .. }
             | WaitingOn::ReplacementDue { member, .. }
             | WaitingOn::NodeLeaving { member, .. }
+            | WaitingOn::NodeCordoned { member }
             | WaitingOn::NoSpareNode { member, .. }
             | WaitingOn::MemberStopped { member }
             | WaitingOn::RequestRefused { member, .. }

@@ -226,15 +226,17 @@ impl Request<'_> {
         seen.members.iter().filter(|member| self.means(member)).all(|member| {
             let name = &member.metadata.name;
             let pod = seen.pods.iter().find(|pod| pod.metadata.name == *name);
+            let waits_with = |reason: &str| {
+                let mut waiting = status.waiting.iter();
+                waiting.any(|wait| wait.reason == reason && wait.member.as_ref() == Some(name))
+            };
             // The next request is accepted only when the member counts as healthy.
             let mut summaries = status.members.iter();
             let is_healthy = summaries
                 .any(|own| own.name == *name && own.health == Health::Healthy)
-                && !status.waiting.iter().any(|wait| {
-                    wait.reason == "MemberSettling" && wait.member.as_ref() == Some(name)
-                });
+                && !waits_with("MemberSettling");
             match self.goal {
-                Goal::Stopped => is_stopped(member) && pod.is_none(),
+                Goal::Stopped => is_stopped(member) && waits_with("MemberStopped"),
                 Goal::Started => {
                     is_healthy && pod.is_some_and(|pod| pod.metadata.deletion_timestamp.is_none())
                 }

@@ -15,6 +15,14 @@ impl SafetyCheck<'_> {
                 require(object.stop == Stop::Requested, "only a requested stop is accepted")?;
                 self.may_stay_down(object)
             }
+            Action::MemberRemove { .. } => require(
+                object.stop != Stop::Accepted
+                    || object.deletion_requested
+                    || !self.is_voter(object)
+                    || self.observed.desired.storage.ephemeral
+                    || self.observed.migration.is_some(),
+                "a stopped voter is removed only on request",
+            ),
             Action::ClearLeadRequest { .. } => require(
                 self.member_of(object).map(|member| member.id)
                     == self.membership.map(|membership| membership.leader),
@@ -73,7 +81,7 @@ impl SafetyCheck<'_> {
         let desired = &self.observed.desired;
         let is_free = !desired.halts_after_first
             || desired.approved_revision.as_ref() == Some(revision)
-            || recorded.current_revision.as_ref().is_none_or(|current| current == revision)
+            || recorded.current_revision.as_ref() == Some(revision)
             || self.observed.migration.is_some();
         let leaving = self.kind().and_then(OperationKind::leaving);
         let mut others = self.observed.members.iter().filter(|other| other.name != *name);
@@ -83,8 +91,10 @@ impl SafetyCheck<'_> {
         let is_rejected = self.observed.failed.iter().any(|failed| {
             failed.rejected && failed.action.member() == Some(name) && object.pod == Pod::Absent
         });
+        let ends_outage = self.membership.is_none()
+            && matches!(&object.pod, Pod::Present(pod) if matches!(pod.phase, PodPhase::Pending(_) | PodPhase::CrashLooping { .. }));
         require(
-            is_free || !has_first || is_rejected,
+            is_free || !has_first || is_rejected || ends_outage,
             "a second member gets a new revision only after its approval",
         )
     }
@@ -102,9 +112,26 @@ impl SafetyCheck<'_> {
         let node = self.object(old).and_then(|old| old.leaving_node);
         let is_due =
             node.zip(self.policy.replace_failed_after_ms).is_some_and(|(node, after_ms)| {
-                node.is_removed || self.observed.now_ms >= node.since_ms.saturating_add(after_ms)
+                node.is_removed
+                    || self.voters().len() == 1
+                    || self.observed.now_ms >= node.since_ms.saturating_add(after_ms)
             });
         require(is_due, "a member is moved only off a node that is removed or stays cordoned")
+    }
+
+    /// The member was to succeed one that is still a voter, in a replacement that no user has requested.
+    pub(super) fn is_needless_successor(&self, name: &str) -> bool {
+        let Some(OperationKind::ReplaceMember {
+            old,
+            new,
+            why: Replace::NodeLeaves | Replace::DiskFails,
+        }) = self.kind()
+        else {
+            return false;
+        };
+        new == name
+            && self.membership.is_some()
+            && self.object(old).is_some_and(|old| self.is_voter(old))
     }
 
     fn is_voter(&self, object: &MemberObject) -> bool {

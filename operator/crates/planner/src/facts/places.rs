@@ -3,8 +3,8 @@
 
 use quorum::{Role, need};
 
-use super::{Facts, broken, pod, volume};
-use crate::{Broken, Domain, MemberObject, Side};
+use super::{Facts, PROVISIONING_MS, broken, is_down, pod, volume};
+use crate::{Broken, Domain, MemberObject, Side, Volume};
 
 impl<'a> Facts<'a> {
     /// The healthy voters of each node or zone, the one with the most voters first. A voter whose
@@ -94,14 +94,39 @@ impl<'a> Facts<'a> {
             || self.moving().is_some()
             || self.is_stopped(object)
             || self.is_disputed(object);
-        let after_ms = if node.is_removed { 0 } else { after_ms };
+        // The drain waits for the only voter, so waiting for an uncordon would gain nothing.
+        let after_ms = if node.is_removed || self.guards_only_voter() { 0 } else { after_ms };
         (!stays).then(|| after_ms.saturating_sub(self.since(node.since_ms)))
     }
 
     /// Its move is due, and the last read has confirmed the state of its node.
     pub(crate) fn must_move(&self, object: &MemberObject) -> bool {
         self.move_due_in_ms(object) == Some(0)
-            && volume(object).is_some_and(|volume| !volume.nodes_unread)
+            && object.volume != Volume::Unknown
+            && volume(object).is_none_or(|volume| !volume.nodes_unread)
+    }
+
+    /// The data is on the local volume of a single voter. After an eviction there would be no quorum
+    /// to move it with, and it would be lost if the node were then deleted.
+    pub(crate) fn guards_only_voter(&self) -> bool {
+        self.policy.guard_local_voter
+            && self.policy.budget
+            && self.policy.replace_failed_after_ms.is_some()
+            && self.moving().is_none()
+            && self.target().is_some_and(|target| target.replicas == 1)
+            && self.voter_objects().any(|voter| voter.has_local_volume)
+    }
+
+    /// A successor has found no node in the time that an autoscaler needs.
+    pub(crate) fn lacks_spare_node(&self) -> bool {
+        self.objects.iter().any(|object| {
+            self.finds_no_node(object) && self.unhealthy_ms(object) >= Some(PROVISIONING_MS)
+        })
+    }
+
+    /// It may run, and a new Pod of it would find no node.
+    pub(crate) fn cannot_return(&self, object: &MemberObject) -> bool {
+        object.leaving_node.is_some() && !is_down(object)
     }
 
     /// It is a new member, and no node accepts its Pod.

@@ -126,6 +126,21 @@ impl<'a> Facts<'a> {
         (!self.serves(object) && (at_once || waited)).then_some(why)
     }
 
+    /// The reason if a voter has been lost for as long as a failed one gets, whatever its node did before.
+    pub(crate) fn has_failed_for_long(&self, object: &MemberObject) -> Option<Replace> {
+        let after_ms = self.policy.replace_failed_after_ms?;
+        let why = self.evidence(object).filter(|why| *why != Replace::DiskFails)?;
+        (self.evident_ms(object)? >= after_ms).then_some(why)
+    }
+
+    /// A new member that does not run is tied to a node that accepts no Pods.
+    pub(crate) fn is_stuck_on_leaving_node(&self, object: &MemberObject) -> bool {
+        let runs = pod(object).is_some_and(|pod| matches!(pod.phase, PodPhase::Running { .. }));
+        let after_ms =
+            self.policy.min_healthy_ms.max(1000).saturating_mul(self.backoff_factor(object));
+        object.leaving_node.is_some() && !runs && self.evident_ms(object) >= Some(after_ms)
+    }
+
     /// Each learner that cannot start leaves a retained claim, and the next one usually fails for the
     /// same cause. So the time doubles with each further claim in a row before this member.
     fn backoff_factor(&self, object: &MemberObject) -> u64 {

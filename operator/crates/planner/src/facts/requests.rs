@@ -53,6 +53,7 @@ impl Facts<'_> {
             // `acceptOutage` is about the seconds of a restart.
             Request::Stop => self.costs_quorum(object, false),
             Request::Restart(_) if self.must_not_restart(object) => Some(Refusal::Repairs),
+            Request::Restart(_) if self.cannot_return(object) => Some(Refusal::NodeLeaves),
             Request::Restart(of) => {
                 let costs_quorum = self.costs_quorum(object, self.policy.accept_outage);
                 // Otherwise a fault that every new Pod has would spread as far as the quorum allows.

@@ -3,7 +3,7 @@
 use quorum::Role;
 
 use super::{Facts, answer, broken, has_usable_volume, pod, unready_sidecar};
-use crate::{Action, FailedAction, MemberObject, OperationKind, Pod, PodPhase};
+use crate::{Action, Broken, FailedAction, MemberObject, OperationKind, Pod, PodPhase};
 
 /// After hibernation one member tries a newer revision first. The others wait for it this long,
 /// then start with the revision that they had, and are restarted later.
@@ -51,19 +51,27 @@ impl<'a> Facts<'a> {
         self.observed.desired.revision != revision
             || object.is_some_and(|object| object.last_version > Some(target.version))
             || !self.unapproved_members().is_empty()
+                && !object.is_some_and(|object| self.ends_outage(object))
+    }
+
+    /// There is no quorum, and another revision may be what lets this member start.
+    fn ends_outage(&self, object: &MemberObject) -> bool {
+        let (_, answering, needed) = self.last_count();
+        let how = pod(object).and_then(broken);
+        self.membership.is_none()
+            && answering < needed
+            && how.is_some_and(|how| !matches!(how, Broken::Volume | Broken::VolumeNode))
     }
 
     /// The members that have the target's revision, if the others get it only after an approval. The
     /// return to the revision that all members had needs none.
     pub(crate) fn unapproved_members(&self) -> Vec<&'a MemberObject> {
         let desired = &self.observed.desired;
-        let (Some(target), Some(current)) =
-            (self.target(), &self.observed.recorded.current_revision)
-        else {
+        let Some(target) = self.target() else {
             return Vec::new();
         };
         let halts = desired.halts_after_first
-            && target.revision != *current
+            && self.current_revision() != Some(&target.revision)
             && desired.approved_revision.as_ref() != Some(&target.revision)
             && self.moving().is_none();
         // The successor of the first member takes its part.
@@ -83,12 +91,18 @@ impl<'a> Facts<'a> {
     }
 
     pub(crate) fn trial(&self, object: &MemberObject, revision: &str) -> Trial {
-        if self.is_withheld(&object.name, revision) {
+        self.trial_for(&object.name, revision)
+    }
+
+    /// The same for a member that may have no object yet.
+    pub(crate) fn trial_for(&self, name: &str, revision: &str) -> Trial {
+        if self.is_withheld(name, revision) {
             return Trial::Withheld;
         }
+        let is_voter = self.object(name).is_some_and(|object| self.votes(object));
         let mut found = Trial::Untried;
         for other in &self.objects {
-            if other.name == object.name {
+            if other.name == name {
                 continue;
             }
             let trial = match &other.pod {
@@ -119,8 +133,7 @@ impl<'a> Facts<'a> {
             // A joining member may fail for other reasons: there is no quorum, or the membership
             // has changed.
             // A voter on a leaving node starts with no revision, which must not hold up its successor.
-            let is_evidence =
-                self.votes(other) && (other.leaving_node.is_none() || self.votes(object));
+            let is_evidence = self.votes(other) && (other.leaving_node.is_none() || is_voter);
             if is_evidence && found != Trial::Fails {
                 found = trial;
             }

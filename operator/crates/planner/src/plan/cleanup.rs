@@ -400,10 +400,10 @@ impl<'a> Planner<'a> {
         let voters = self.facts.voters() + promoted;
         let mut min_available = quorum::need(voters);
         if voters.max(target.replicas as usize) <= 2 {
-            if policy.evict_with_outage {
-                min_available = 0;
-            } else {
+            if !policy.evict_with_outage {
                 self.note(WaitingOn::EvictionsRefused { voters });
+            } else if !self.facts.guards_only_voter() || self.facts.lacks_spare_node() {
+                min_available = 0;
             }
         } else {
             // The budget counts ready Pods, and a member with a full or slow disk may still be ready.

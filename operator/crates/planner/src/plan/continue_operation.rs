@@ -152,7 +152,15 @@ impl<'a> Planner<'a> {
         let mut dead: Vec<_> = self.facts.voter_objects().collect();
         dead.retain(|voter| !(fills_gap && self.facts.is_only_damaged(voter)));
         for voter in dead {
-            if let Replacement::Now { why } = self.facts.replacement(voter)
+            // A drain evicts the next voter as soon as the budget allows it, which may be now.
+            let is_drained = self.facts.dead(voter) && self.facts.must_move(voter);
+            let why = match self.facts.replacement(voter) {
+                Replacement::Now { why: Replace::Asked } => Some(Replace::Asked),
+                _ if is_drained => Some(Replace::NodeLeaves),
+                Replacement::Now { why } => Some(why),
+                _ => None,
+            };
+            if let Some(why) = why
                 && voter.name != new
                 && but.is_none_or(|but| but.name != voter.name && !why.needs_successor_first())
                 && self.facts.may_remove(voter)
@@ -190,6 +198,9 @@ impl<'a> Planner<'a> {
         // The spec has changed again, perhaps because this volume cannot be provided.
         if self.facts.needs_other_volume(object) {
             return Some(Outcome::NotWanted);
+        }
+        if self.facts.is_stuck_on_leaving_node(object) {
+            return Some(Outcome::CannotJoin);
         }
         let Some(member) = self.facts.member_of(object) else {
             // It was a learner and has been removed. A removed ID cannot join again.
@@ -256,11 +267,28 @@ impl<'a> Planner<'a> {
             self.explain_unhealthy_voters();
             return self.wait(WaitingOn::QuorumUnsafe(Box::new(verdict)));
         }
+        match self.move_leader_to_target_version() {
+            Next::Idle => {}
+            next => return next,
+        }
         Next::Act(Action::MemberAddLearner {
             name,
             peer_url: object.peer_url.clone(),
             expected: membership.digest.clone(),
         })
+    }
+
+    /// After a reverted upgrade, a new member must not copy its data from a newer version.
+    fn move_leader_to_target_version(&mut self) -> Next {
+        let version = self.facts.target().map(|target| target.version);
+        let (newer, others): (Vec<_>, Vec<_>) =
+            self.facts.voter_objects().partition(|voter| voter.last_version > version);
+        let leader = newer.into_iter().find(|voter| self.facts.leads(voter));
+        let to = others.into_iter().find(|voter| self.facts.healthy(voter));
+        match (leader, to) {
+            (Some(_), Some(to)) => self.lead(to),
+            _ => Next::Idle,
+        }
     }
 
     /// The leader accepts only one learner: the first one is promoted before the second one is
@@ -350,7 +378,7 @@ impl<'a> Planner<'a> {
         }
         let target = self.facts.target();
         let fits = target.is_some_and(|target| self.facts.voters() <= target.replicas as usize);
-        if fits {
+        if fits || self.is_kept_stopped(object) {
             return self.finish(Outcome::NotWanted);
         }
         // A member whose volume claim is being deleted is removed before one that keeps its volume.
@@ -362,6 +390,11 @@ impl<'a> Planner<'a> {
             return self.finish(Outcome::Preempted);
         }
         self.remove_voter(object, member)
+    }
+
+    /// Somebody may be working on its volume, so only the deletion of its object removes it.
+    pub(super) fn is_kept_stopped(&self, object: &MemberObject) -> bool {
+        self.facts.is_stopped(object) && !object.deletion_requested
     }
 
     /// A failed voter is removed at once. A healthy one, or one whose Pod is being deleted, is
@@ -400,7 +433,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn remove(&mut self, object: &MemberObject, member: &ClusterMember) -> Next {
+    pub(super) fn remove(&mut self, object: &MemberObject, member: &ClusterMember) -> Next {
         let Some(membership) = self.facts.membership else {
             return Next::Wait;
         };
@@ -480,14 +513,21 @@ impl<'a> Planner<'a> {
         }
         let successor = self.facts.object(new);
         let has_joined = successor.is_some_and(|successor| self.is_voter(successor));
-        let is_wanted = match why {
-            Replace::NodeLeaves => self.facts.move_due_in_ms(object).is_some(),
-            Replace::DiskFails => !self.facts.is_stopped(object),
-            _ => true,
-        };
-        // A deletion of its object is a replacement of its own, which keeps the learner.
-        if why.needs_successor_first() && !has_joined && (!is_wanted || object.deletion_requested) {
-            return self.finish(Outcome::NotWanted);
+        if why.needs_successor_first() && !has_joined {
+            // A deletion of its object is a replacement of its own, which keeps the learner.
+            if object.deletion_requested {
+                return self.finish(Outcome::NotWanted);
+            }
+            if why == Replace::DiskFails && self.facts.serves(object) {
+                return self.dismiss_successor(new, Outcome::CameBack);
+            }
+            let stays = why == Replace::NodeLeaves && self.facts.move_due_in_ms(object).is_none();
+            if stays || self.facts.is_stopped(object) {
+                return self.dismiss_successor(new, Outcome::NotWanted);
+            }
+        }
+        if self.is_kept_stopped(object) {
+            return self.finish(Outcome::Preempted);
         }
         if self.facts.dead(object) && why.needs_successor_first() {
             return self.replace_successor_first(object, member, new);
@@ -522,7 +562,7 @@ impl<'a> Planner<'a> {
     /// Creates the object of the new member, which includes a dry run of its Pod, so that a failed
     /// voter is not removed without a successor: it may still return. `Idle` if that has succeeded, or
     /// if the removal is of use by itself.
-    fn admit_successor(&mut self, old: &MemberObject, new: &str, why: Replace) -> Next {
+    pub(super) fn admit_successor(&mut self, old: &MemberObject, new: &str, why: Replace) -> Next {
         let is_wanted = why.is_voluntary() || why == Replace::Corrupt || old.deletion_requested;
         let raises_tolerance = self.facts.voters().is_multiple_of(2)
             || self.facts.other_unhealthy_voter(Some(old)).is_some();
@@ -576,6 +616,9 @@ impl<'a> Planner<'a> {
                 Next::Wait => self.finish(Outcome::Rejected),
                 act => act,
             };
+        }
+        if self.facts.cannot_return(object) {
+            return self.finish(Outcome::Preempted);
         }
         let healthy = self.facts.healthy(object);
         if healthy {

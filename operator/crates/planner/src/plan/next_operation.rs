@@ -278,15 +278,15 @@ impl Planner<'_> {
     /// Removes a voter, in this order: failed voters, the damaged ones last; unhealthy voters, which are
     /// waited for; voters whose volume claims are being deleted; voters whose Pods are being deleted;
     /// voters whose removal was requested; those on leaving nodes; those that share a zone or a node
-    /// with the most others; the highest number. The leader is removed last. A voter whose data differs
-    /// is waited for.
+    /// with the most others; the highest number. The leader is removed last. A voter whose data differs,
+    /// or that a user has stopped, is waited for.
     fn shrink(&mut self) -> Next {
         let mut voters: Vec<_> = self.facts.voter_objects().collect();
         voters.sort_by_key(|voter| {
             (
                 !self.facts.dead(voter),
                 self.facts.serves(voter),
-                self.facts.is_disputed(voter),
+                self.facts.is_disputed(voter) || self.is_kept_stopped(voter),
                 self.facts.is_only_damaged(voter),
                 !claim_deleted(voter),
                 self.facts.healthy(voter),
@@ -305,7 +305,8 @@ impl Planner<'_> {
             self.note_replacement(leaving);
             return Next::Idle;
         }
-        if !self.facts.serves(leaving) && !self.facts.dead(leaving) {
+        if !self.facts.serves(leaving) && !self.facts.dead(leaving) || self.is_kept_stopped(leaving)
+        {
             self.wait_for_unhealthy_voter(leaving, BlockedChange::Shrink);
             return Next::Idle;
         }
@@ -377,13 +378,17 @@ impl Planner<'_> {
             .filter(|voter| !self.facts.must_not_restart(voter) && !claim_deleted(voter))
             .filter(|voter| self.facts.may_have(voter, &target.revision))
             .collect();
+        for voter in
+            outdated.extract_if(.., |voter| self.facts.cannot_return(voter)).collect::<Vec<_>>()
+        {
+            self.note(WaitingOn::NodeCordoned { member: voter.name.clone() });
+        }
         outdated.sort_by_key(|voter| {
             (
                 self.facts.healthy(voter),
                 self.facts.refusal_to_stop(voter).is_some(),
                 !is_unready(voter),
-                !self.facts.observed.desired.halts_after_first
-                    || Some(&voter.revision) == self.facts.current_revision(),
+                !self.has_tried_a_change(voter),
                 self.facts.leads(voter),
                 voter.number,
             )
@@ -422,6 +427,12 @@ impl Planner<'_> {
         }
         let member = first.name.clone();
         self.begin_operation(OperationKind::RollMember { member }, 0, false)
+    }
+
+    /// It was the first member of a halted rollout, and so is the first of the next one.
+    pub(super) fn has_tried_a_change(&self, voter: &MemberObject) -> bool {
+        self.facts.observed.desired.halts_after_first
+            && Some(&voter.revision) != self.facts.current_revision()
     }
 
     /// Notes why voters do not get the target's revision, if a user has to decide.

@@ -1,5 +1,6 @@
 //! Lets restarts go before other work, where that work cannot proceed or should not come first.
 
+use crate::facts::{broken, pod};
 use crate::{OperationKind, Outcome};
 
 use super::{Next, Planner};
@@ -15,7 +16,7 @@ impl Planner<'_> {
             OperationKind::AddMembers { .. } | OperationKind::ReplaceMember { .. } => {
                 let mut joining = self.facts.objects.iter().filter(|new| self.facts.joins(new));
                 let replaces = operation.kind.leaving().is_some();
-                joining.any(|new| self.facts.finds_no_node(new))
+                joining.any(|new| !self.is_voter(new) && pod(new).and_then(broken).is_some())
                     && (self.would_act(Planner::restart_first) || replaces && self.would_shrink())
             }
             OperationKind::RollMember { .. } | OperationKind::GrowOffline { .. } => {

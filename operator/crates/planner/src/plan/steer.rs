@@ -68,7 +68,7 @@ impl Planner<'_> {
         self.delete_pod(object, Why::Stopped)
     }
 
-    fn lead(&mut self, object: &MemberObject) -> Next {
+    pub(super) fn lead(&mut self, object: &MemberObject) -> Next {
         let (Some(membership), Some(member)) =
             (self.facts.membership, self.facts.member_of(object))
         else {

@@ -8,10 +8,10 @@
 //! reserve a node ─▶ remove the old voter ─▶ add the learner ─▶ promote it
 //! ```
 
-use crate::facts::{broken, is_reservation, pod};
+use crate::facts::{broken, is_reservation, pod, volume};
 use crate::{
-    Action, BlockedChange, ClusterMember, MemberObject, Part, Pod, PodPhase, Replace, Start,
-    Volume, Why,
+    Action, BlockedChange, ClusterMember, MemberObject, Outcome, Part, Pod, PodPhase, Start,
+    Volume, VolumeFacts, VolumePhase, Why,
 };
 
 use super::bootstrap::number_in;
@@ -25,6 +25,13 @@ impl Planner<'_> {
         member: &ClusterMember,
         new: &str,
     ) -> Next {
+        // Then the rules for a failed member apply, whose successor may share a node.
+        if let Some(why) = self.facts.has_failed_for_long(old) {
+            return match self.admit_successor(old, new, why) {
+                Next::Idle => self.remove_dead(old, member),
+                next => next,
+            };
+        }
         let Some(successor) = self.facts.object(new) else {
             return self.ensure_object(new, number_in(new).unwrap_or_default(), false);
         };
@@ -32,10 +39,8 @@ impl Planner<'_> {
             Next::Idle => {}
             next => return next,
         }
-        // Then the rules for a failed member apply, whose successor may share a node.
-        let is_lost = self.facts.lost_for_good(old).is_some_and(|why| why != Replace::DiskFails);
         let is_ready = self.is_voter(successor) || self.facts.healthy(successor);
-        if is_ready || has_reserved(successor) || is_lost || self.removes_first(successor) {
+        if is_ready || has_reserved(successor) || self.removes_first(successor) {
             return self.remove_dead(old, member);
         }
         if self.facts.finds_no_node(successor)
@@ -48,6 +53,30 @@ impl Planner<'_> {
             return self.wait_for(successor);
         }
         self.reserve(successor)
+    }
+
+    /// Ends a replacement whose old member stays. The volume of the successor has at most a copy that
+    /// nobody has asked for, and every long cordon would leave one.
+    pub(super) fn dismiss_successor(&mut self, new: &str, outcome: Outcome) -> Next {
+        let Some(successor) = self.facts.object(new) else {
+            return self.finish(outcome);
+        };
+        if let Some(member) = self.facts.member_of(successor) {
+            return self.remove(successor, member);
+        }
+        let is_own = |volume: &&VolumeFacts| {
+            volume.cluster_uid == self.facts.observed.desired.uid
+                && !volume.recreated
+                && volume.phase != VolumePhase::Terminating
+        };
+        let deletion = volume(successor).filter(is_own).map(|volume| Action::DeleteVolume {
+            name: successor.name.clone(),
+            uid: volume.uid.clone(),
+        });
+        match deletion.filter(|deletion| self.facts.failed(deletion).is_none()) {
+            Some(deletion) => Next::Act(deletion),
+            None => self.finish(outcome),
+        }
     }
 
     /// The user allows to remove the old member for a successor that finds no node. Two voters are
@@ -91,10 +120,9 @@ impl Planner<'_> {
     }
 }
 
-/// Its container has run, on a node that reports.
+/// Its container has succeeded, on a node that reports and stays.
 fn has_reserved(successor: &MemberObject) -> bool {
     is_reservation(successor)
-        && pod(successor).is_some_and(|pod| {
-            !pod.node_silent && matches!(pod.phase, PodPhase::Running { .. } | PodPhase::Ended)
-        })
+        && successor.leaving_node.is_none()
+        && pod(successor).is_some_and(|pod| !pod.node_silent && pod.phase == PodPhase::Ended)
 }

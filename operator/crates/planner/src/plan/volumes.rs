@@ -65,7 +65,9 @@ impl Planner<'_> {
     /// volumes match the spec, because the revision may have a quota that only these can hold.
     pub(super) fn volumes(&mut self) -> Next {
         let mut voters: Vec<_> = self.facts.voter_objects().collect();
-        voters.sort_by_key(|voter| (!is_unready(voter), self.facts.leads(voter)));
+        voters.sort_by_key(|voter| {
+            (!is_unready(voter), !self.has_tried_a_change(voter), self.facts.leads(voter))
+        });
         if let Some(voter) = voters.iter().find(|voter| self.facts.must_unmount(voter))
             && self.may_stop(voter)
         {
@@ -130,7 +132,9 @@ impl Planner<'_> {
 
     /// By the rules of a restart. Notes the reason if the quorum or the Service needs the voter.
     fn may_stop(&mut self, voter: &MemberObject) -> bool {
-        let must_stay = self.facts.corrupt(voter) || self.facts.must_not_restart(voter);
+        let must_stay = self.facts.corrupt(voter)
+            || self.facts.must_not_restart(voter)
+            || self.facts.cannot_return(voter);
         if self.replaces_first() || must_stay || self.facts.is_stopped(voter) {
             return false;
         }

@@ -177,16 +177,22 @@ impl Display for WaitingOn {
                     "the only node that can use the volume of {member} is cordoned or being removed; "
                 )?;
                 match in_ms {
-                    0 => f.write_str("the member is replaced by one on another node"),
+                    0 => f.write_str("the member is replaced as soon as that is safe"),
                     _ => {
                         write!(f, "if that lasts, the member will be replaced in {}", Span(*in_ms))
                     }
                 }
             }
+            WaitingOn::NodeCordoned { member } => write!(
+                f,
+                "{member} is not restarted, because it could not start again until its node is \
+                 uncordoned"
+            ),
             WaitingOn::NoSpareNode { member, old } => write!(
                 f,
                 "there is no spare node for {member}, the successor of {old}; add or uncordon a \
-                 node, or set spec.membership.removeFirst to remove {old} first"
+                 node, or set spec.membership.removeFirst to remove {old} first, after which the \
+                 successor may share a node"
             ),
             WaitingOn::SpreadNotMet { domain, place, members, allowed } => write!(
                 f,

@@ -19,7 +19,7 @@
 //! - P5: no removal leaves only damaged voters. A damaged voter counts for P1 and P2 only while
 //!   another one is healthy, and not for the removal of a voter that serves.
 //! - P6: a voter that may return to its cordoned node is removed only if its successor has a node.
-//! - P7: without an approval, at most one member that stays has a Pod of a new revision.
+//! - P7: without an approval, no second member gets a new revision while there is a quorum.
 //! - Every plan passes `check`, and no action does harm in the model: no second cluster, no empty
 //!   volume under an old ID, no deletion of a member's data or object, no removed ID that joins
 //!   again.
@@ -176,7 +176,7 @@ impl Search {
         p2(world, &next, &action)?;
         p4(world, &action)?;
         p6(world, &action)?;
-        p7(&next)?;
+        p7(world, &action)?;
         Ok(Some((format!("action: {action}"), next)))
     }
 
@@ -505,14 +505,18 @@ fn p6(before: &World, action: &Action) -> Result<(), String> {
     Ok(())
 }
 
-fn p7(world: &World) -> Result<(), String> {
+fn p7(world: &World, action: &Action) -> Result<(), String> {
+    let Action::EnsureMemberObject { number: second, revision, .. } = action else {
+        return Ok(());
+    };
     let halts = world.desired.halts_after_first && world.desired.approved_revision.is_none();
     let leaving = world.recorded.operation.as_ref().and_then(|operation| operation.kind.leaving());
-    let stays = |number: &u64| world.config.contains_key(number) && leaving != Some(&name(*number));
-    let members = world.members.iter().filter(|(number, _)| stays(number));
-    let updated = members.filter(|(_, member)| member.pod.iter().any(|pod| pod.revision == "r2"));
-    if halts && updated.count() > 1 {
-        return Err("P7, a second member has the new revision".to_owned());
+    let has_first = world.members.iter().any(|(number, member)| {
+        number != second && member.revision == "r2" && leaving != Some(&name(*number))
+    });
+    let has_old = world.members.values().any(|member| member.revision == "r1");
+    if halts && revision == "r2" && has_first && has_old && world.has_quorum() {
+        return Err(format!("{action}: P7, a second member gets the new revision"));
     }
     Ok(())
 }

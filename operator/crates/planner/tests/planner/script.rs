@@ -354,6 +354,7 @@ impl Scenario {
                 world.shortage = match first {
                     "some" => None,
                     "none" => Some(Shortage::Occupied),
+                    "full" => Some(Shortage::Full),
                     "repelled" => Some(Shortage::AntiAffinity),
                     other => panic!("{place}: {other}"),
                 };
@@ -816,6 +817,7 @@ fn policy(world: &mut World, words: &[&str]) {
             "replace-after" if value == "never" => policy.replace_failed_after_ms = None,
             "replace-after" => policy.replace_failed_after_ms = Some(span(value)),
             "remove-first" => policy.remove_first = true,
+            "local" => policy.guard_local_voter = true,
             "calm" => policy.calm_ms = span(value),
             "per-hour" => policy.replacements_per_hour_max = value.parse().unwrap(),
             other => panic!("unknown policy {other}"),

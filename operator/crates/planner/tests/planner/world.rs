@@ -93,6 +93,8 @@ pub(crate) struct World {
 pub(crate) enum Shortage {
     /// Every node that accepts Pods has a member, so a Pod that needs one of its own finds none.
     Occupied,
+    /// No node has capacity for a further member.
+    Full,
     /// There are three nodes, and a Pod of `r1` shares its node with no other.
     AntiAffinity,
 }
@@ -737,9 +739,6 @@ impl World {
                 recreated: disk.recreated,
                 phase: match disk.phase {
                     DiskPhase::Bound if disk.recreated && !is_on_trial => VolumePhase::Lost,
-                    DiskPhase::Bound if self.shortage.is_some() && !member.has_node => {
-                        VolumePhase::Pending
-                    }
                     DiskPhase::Bound | DiskPhase::Cordoned | DiskPhase::Unmountable => {
                         VolumePhase::Bound
                     }
@@ -776,6 +775,7 @@ impl World {
                 node: member.node.clone().or_else(|| member.has_node.then(|| format!("n{number}"))),
                 zone: member.zone.clone(),
             },
+            has_local_volume: self.policy.guard_local_voter,
             leaving_node: member.leaving,
             stop: member.stop,
             lead_requested: member.lead_requested,
@@ -1034,7 +1034,12 @@ impl World {
                     return harm("a restored claim is deleted");
                 }
                 let retains = self.desired.retention == Retention::Retain;
-                if retains && self.member(name).volume.is_some_and(|disk| disk.written) {
+                let kind = self.recorded.operation.as_ref().map(|operation| &operation.kind);
+                let has_joined = kind.is_none_or(|kind| !kind.joining().contains(&name.as_str()));
+                if retains
+                    && has_joined
+                    && self.member(name).volume.is_some_and(|disk| disk.written)
+                {
                     return harm("retained data is deleted");
                 }
                 self.member(name).volume = None;
@@ -1311,6 +1316,7 @@ impl World {
         let mut others = others.filter_map(|(_, member)| member.pod.as_ref());
         match self.shortage {
             None => false,
+            Some(Shortage::Full) => true,
             Some(Shortage::Occupied) => pod.needs_own_node,
             Some(Shortage::AntiAffinity) => {
                 others.clone().count() >= 3
