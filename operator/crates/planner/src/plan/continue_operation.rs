@@ -392,9 +392,12 @@ impl<'a> Planner<'a> {
         self.remove_voter(object, member)
     }
 
-    /// Somebody may be working on its volume, so only the deletion of its object removes it.
+    /// Somebody may be working on its volume, so only the deletion of its object removes it. A member
+    /// whose claim is being deleted keeps its Pod in spite of the request, and is replaced as usual.
     pub(super) fn is_kept_stopped(&self, object: &MemberObject) -> bool {
-        self.facts.is_stopped(object) && !object.deletion_requested
+        let is_leaving =
+            object.deletion_requested || claim_deleted(object) && self.facts.serves(object);
+        self.facts.is_stopped(object) && !is_leaving
     }
 
     /// A failed voter is removed at once. A healthy one, or one whose Pod is being deleted, is
@@ -604,6 +607,10 @@ impl<'a> Planner<'a> {
         if !self.facts.outdated(object) {
             if self.facts.healthy(object) {
                 return self.finish(Outcome::Done);
+            }
+            // Only its replacement can end the wait.
+            if self.facts.dead(object) && self.facts.must_move(object) {
+                return self.finish(Outcome::Preempted);
             }
             return self.wait_for(object);
         }
