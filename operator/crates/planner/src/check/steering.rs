@@ -2,7 +2,8 @@
 
 use super::{Checked, SafetyCheck, require};
 use crate::{
-    Action, MemberObject, OperationKind, Pod, PodPhase, Probe, Replace, Role, Start, Stop, Why,
+    Action, MemberObject, OperationKind, Pod, PodPhase, Probe, Replace, Role, Start, Stop, Volume,
+    VolumePhase, Why,
 };
 
 impl SafetyCheck<'_> {
@@ -18,6 +19,7 @@ impl SafetyCheck<'_> {
             Action::MemberRemove { .. } => require(
                 object.stop != Stop::Accepted
                     || object.deletion_requested
+                    || matches!(&object.volume, Volume::Present(volume) if volume.phase == VolumePhase::Terminating)
                     || !self.is_voter(object)
                     || self.observed.desired.storage.ephemeral
                     || self.observed.migration.is_some(),
