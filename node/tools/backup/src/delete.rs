@@ -1,5 +1,6 @@
 //! `delete`: removes a snapshot, and the revisions before the oldest remaining one.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -37,7 +38,7 @@ pub(crate) struct Flags {
 pub(crate) fn run(flags: &Flags) -> Result<String> {
     let store = Store::open(&flags.store)?;
     let Flags { directory, name, abandoned, .. } = flags;
-    let (was_found, count) = delete(&store, directory, name, *abandoned)?;
+    let (was_found, count) = delete(&store, directory, &[name.as_str()].into(), *abandoned)?;
     // No error, since the operator repeats a deletion whose result it has missed.
     let snapshot = if was_found {
         format!("deleted the snapshot {name}")
@@ -47,11 +48,12 @@ pub(crate) fn run(flags: &Flags) -> Result<String> {
     Ok(format!("{snapshot}, and deleted {count} objects of the archive"))
 }
 
-/// Returns whether the snapshot existed, and the number of deleted objects of the archive.
+/// Returns whether any of the snapshots existed, and the number of deleted objects of the archive.
+/// It lists the directory and reads all manifests once, however many names there are.
 pub(crate) fn delete(
     store: &Store,
     base: &Directory,
-    name: &str,
+    names: &BTreeSet<&str>,
     abandoned: bool,
 ) -> Result<(bool, usize)> {
     let mut histories = History::all(store, base)?.into_iter();
@@ -59,13 +61,13 @@ pub(crate) fn delete(
     let mut count = 0;
     while let Some(History { directory, .. }) = histories.next() {
         let inventory = Inventory::read(store, &directory)?;
-        let (manifests, snapshots) = inventory.attempts(name);
+        let (manifests, snapshots) = inventory.attempts(|name| names.contains(name));
         let has_others = inventory.manifest_keys().count() > manifests.len();
         was_found |= !manifests.is_empty() || !snapshots.is_empty();
         // A manifest goes first, because it promises a complete snapshot.
         store.delete(manifests)?;
         store.delete(snapshots)?;
-        directory.delete_unfinished(store, name);
+        directory.delete_unfinished(store, |name| names.contains(name));
         // Only the last history can have an archiver.
         let is_last = histories.len() == 0;
         let abandoned = || Ok(!is_last || abandoned && !has_archiver(store, &directory)?);

@@ -56,9 +56,9 @@ impl<'a> Inventory<'a> {
         keys
     }
 
-    /// The keys of the manifests and of the snapshots of all attempts to save a backup, in order.
-    pub(crate) fn attempts(&self, backup: &str) -> (Vec<String>, Vec<String>) {
-        let keys = self.objects.keys().filter(|key| self.backup_of(key) == Some(backup));
+    /// The keys of the manifests and of the snapshots of all attempts to save some backups, in order.
+    pub(crate) fn attempts(&self, select: impl Fn(&str) -> bool) -> (Vec<String>, Vec<String>) {
+        let keys = self.objects.keys().filter(|key| self.backup_of(key).is_some_and(&select));
         keys.cloned().partition(|key| is_manifest(key))
     }
 

@@ -96,9 +96,9 @@ impl Directory {
         format!("{}/{attempt}.json", self.snapshots())
     }
 
-    /// Deletes what killed uploads of a backup have left on a volume.
-    pub(crate) fn delete_unfinished(&self, store: &Store, backup: &str) {
-        store.delete_unfinished(&self.snapshots(), |file| belongs_to(backup, file));
+    /// Deletes what killed uploads of the selected backups have left on a volume.
+    pub(crate) fn delete_unfinished(&self, store: &Store, select: impl Fn(&str) -> bool) {
+        store.delete_unfinished(&self.snapshots(), |file| backup_of(file).is_some_and(&select));
     }
 
     pub(crate) fn head(&self) -> String {

@@ -99,7 +99,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
 
     progress.step("uploading the snapshot");
     let directory = &history.directory;
-    directory.delete_unfinished(&store, &flags.name);
+    directory.delete_unfinished(&store, |name| name == flags.name);
     let attempt = new_attempt(&flags.name)?;
     let key = directory.snapshot(&attempt, store.codec.extension());
     let bytes = file.metadata()?.len();
@@ -163,7 +163,7 @@ pub(crate) fn scratch_in(directory: Option<&Path>) -> Result<TempDir> {
 fn saved(store: &Store, flags: &Flags) -> Result<Option<Manifest>> {
     for history in History::all(store, &flags.directory)? {
         let inventory = Inventory::read(store, &history.directory)?;
-        for key in inventory.attempts(&flags.name).0 {
+        for key in inventory.attempts(|name| name == flags.name).0 {
             let manifest = store.get_signed(&key)?;
             if manifest.as_ref().is_some_and(|manifest| inventory.is_complete(manifest)) {
                 return Ok(manifest);

@@ -2,6 +2,8 @@
 //!
 //! No good backup is deleted at any other time, so a backup that was just verified always remains.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context as _, Result, bail};
 use jiff::Timestamp;
 
@@ -11,7 +13,7 @@ use crate::catalog::{self, Catalog};
 use crate::delete::delete;
 use crate::history::History;
 use crate::inventory::UNVERIFIED_AGE_MAX;
-use crate::layout::{Directory, Verification, backup_of};
+use crate::layout::{Directory, Verification};
 use crate::progress::Progress;
 use crate::store::Store;
 use crate::{one_line, save};
@@ -77,11 +79,14 @@ fn apply_retention(
     catalog: &Catalog,
     progress: &Progress,
 ) -> Result<()> {
-    let expired = rules.expired(catalog, Timestamp::now()).into_iter().map(|backup| &backup.name);
+    let expired = rules.expired(catalog, Timestamp::now()).into_iter().map(|backup| &*backup.name);
     // In an idle cluster, a backup from a clock that was ahead sorts before the new one.
-    for name in expired.filter(|name| **name != saved.name) {
+    let names: BTreeSet<&str> = expired.filter(|name| *name != saved.name).collect();
+    for name in &names {
         progress.step(format!("deleting {name}"));
-        delete(store, &saved.directory, name, false)?;
+    }
+    if !names.is_empty() {
+        delete(store, &saved.directory, &names, false)?;
     }
     Ok(())
 }
@@ -105,8 +110,7 @@ fn delete_unverified(
     }
     let is_left = |name: &str| catalog::time_in(name).is_some_and(is_old);
     for history in History::all(store, directory)? {
-        let snapshots = history.directory.snapshots();
-        store.delete_unfinished(&snapshots, |file| backup_of(file).is_some_and(is_left));
+        history.directory.delete_unfinished(store, is_left);
     }
     Ok(())
 }
