@@ -17,6 +17,7 @@ mod health;
 mod health_text;
 mod live;
 mod members;
+mod pages;
 mod scan;
 mod text;
 

@@ -11,50 +11,35 @@ use mvcc::{Mvcc, Revision};
 use platform::RealDisk;
 use usage::{Scan, Space};
 
-const RANGE: &str = "/etcdserverpb.KV/Range";
+use crate::pages::Pages;
 
-/// A page has about this size, judging by the previous one: etcd builds it in memory.
-const PAGE_BYTES: usize = 4 << 20;
-const PAGE_KEYS_FIRST: usize = 16;
-/// etcd counts the remaining keys for each page, so pages should be few.
-const PAGE_KEYS_MAX: usize = 10_000;
+const RANGE: &str = "/etcdserverpb.KV/Range";
 
 /// Reads all live keys in pages, from one member and without a quorum. `progress` gets percentages.
 ///
 /// # Errors
 /// A range fails.
 pub async fn ranges(session: &Session, progress: &mut (dyn FnMut(u32) + Send)) -> Result<Space> {
-    let mut request = pb::RangeRequest {
-        key: vec![0].into(),
-        range_end: vec![0].into(),
-        limit: PAGE_KEYS_FIRST as i64,
-        serializable: true,
-        ..Default::default()
-    };
+    let mut pages = Pages::default();
+    let mut request = Pages::first();
     let (endpoint, mut page): (_, pb::RangeResponse) = session.call_any(RANGE, &request).await?;
     let mut scan = Scan::default();
     let mut seen = 0;
     let all = page.count.max(1) as usize;
     // The pages are not read at one revision: a compaction would end the scan of a large store.
     let revision = page.header.as_ref().map_or(0, |header| header.revision);
-    while let Some(last) = page.kvs.last() {
+    loop {
         ensure!(
-            last.key >= request.key,
+            page.kvs.last().is_none_or(|last| last.key >= request.key),
             "{endpoint} has returned a key before the requested range; check that it is etcd"
         );
-        let mut bytes = 1;
         for pair in &page.kvs {
             scan.add(&pair.key, pair.value.len(), true);
-            bytes += pair.key.len() + pair.value.len();
         }
         seen += page.kvs.len();
         progress((100 * seen / all).min(100) as u32);
-        if !page.more {
-            break;
-        }
-        request.key = [&last.key[..], &[0]].concat().into();
-        let keys = (page.kvs.len() * PAGE_BYTES / bytes).min(4 * page.kvs.len());
-        request.limit = keys.clamp(1, PAGE_KEYS_MAX) as i64;
+        let Some(next) = pages.next(request, &page) else { break };
+        request = next;
         page = match session.call(&endpoint, RANGE, &request).await {
             Ok(page) => page,
             Err(error) => bail!(Failure::new(&endpoint, &error)),
