@@ -90,7 +90,9 @@ impl Check<'_> {
             return Err(Error::AuthOldRevision);
         }
         match state.users.get(&self.identity.user) {
-            Some(user) if user.is_root() || user.permissions.permit(access, key, range_end) => {
+            Some(user)
+                if user.is_root() || state.permissions(user).permit(access, key, range_end) =>
+            {
                 Ok(())
             }
             _ => Err(Error::PermissionDenied),

@@ -6,6 +6,7 @@ mod missed;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::ControlFlow;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -73,8 +74,9 @@ pub(crate) struct State {
 
 pub(crate) struct User {
     record: Record,
-    /// The permissions of all roles together.
-    pub(crate) permissions: Permissions,
+    /// The permissions of all roles together, from the first check after a change. The applier would
+    /// otherwise merge them for each user of a role at each grant.
+    permissions: OnceLock<Permissions>,
 }
 
 impl User {
@@ -531,6 +533,19 @@ impl Auth {
 }
 
 impl State {
+    /// The permissions of all roles of a user.
+    pub(crate) fn permissions<'a>(&self, user: &'a User) -> &'a Permissions {
+        user.permissions.get_or_init(|| {
+            let mut permissions = Permissions::default();
+            for role in &user.record.roles {
+                for permission in self.roles.get(role).into_iter().flatten() {
+                    permissions.add(permission);
+                }
+            }
+            permissions
+        })
+    }
+
     /// Increments the auth revision.
     fn save_revision(&mut self, writer: &mut Writer) {
         self.revision += 1;
@@ -546,14 +561,7 @@ impl State {
     }
 
     fn insert_user(&mut self, name: String, record: Record) {
-        let mut permissions = Permissions::default();
-        for role in &record.roles {
-            for permission in self.roles.get(role).into_iter().flatten() {
-                permissions.add(permission);
-            }
-        }
-        let user = User { record, permissions };
-        self.users.insert(name, user);
+        self.users.insert(name, User { record, permissions: OnceLock::new() });
     }
 
     fn put_role(&mut self, name: &str, permissions: Vec<Permission>, writer: &mut Writer) {
@@ -563,12 +571,11 @@ impl State {
         self.roles.insert(name.to_owned(), role.key_permission);
     }
 
-    /// Sets the permissions of a role, and merges those of its users again.
+    /// Sets the permissions of a role, and drops the merged ones of its users.
     fn change_role(&mut self, name: &str, permissions: Vec<Permission>, writer: &mut Writer) {
         self.put_role(name, permissions, writer);
-        for record in self.records_with_role(name) {
-            let user = String::from_utf8_lossy(&record.name).into_owned();
-            self.insert_user(user, record);
+        for user in self.users.values_mut().filter(|user| user.has_role(name)) {
+            user.permissions.take();
         }
         self.save_revision(writer);
     }
