@@ -20,7 +20,8 @@
 #                 the tests of CPU profiles with the release program, which has debug information
 #   make bench    comparison with etcd; ARGS="--quick" is passed to `bench-etcd compare`
 #   make bench-size
-#                 starts, maintenance under load with 2.8 GB, and many watchers, next to etcd; ARGS="--keys 500000"
+#                 starts, maintenance under load with 2.8 GB, and many watchers, next to etcd; ARGS="--keys 500000";
+#                 ARGS="--only overload" for a runaway, floods and a quiet store
 #   make bench-operator
 #                 the operator: time to Ready, write outages, API requests, memory; ARGS="--quick", ARGS="--only many --json"
 #   make bench-faults

@@ -148,6 +148,13 @@ groups:
         annotations:
           summary: Nothing compacts a database that old revisions fill.
           description: 'Old revisions will fill the database of {{ $labels.namespace }}/{{ $labels.pod }} in {{ $value | humanizeDuration }}. Set spec.options.autoCompaction.'
+      - alert: QuoratePrefixFillsDatabase
+        expr: max by (namespace, quorate_dev_cluster, prefix) (quorate_prefix_stage{MEMBERS}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: One prefix fills a database or its budget.
+          description: 'The prefix {{ $labels.prefix }} fills the database of {{ $labels.namespace }}/{{ $labels.quorate_dev_cluster }} or its budget, and its new keys are refused now or soon. Find its client with `kubectl quorate console -n {{ $labels.namespace }} {{ $labels.quorate_dev_cluster }}`.'
       - alert: etcdDatabaseHighFragmentationRatio
         expr: |-
           etcd_mvcc_db_total_size_in_use_in_bytes{MEMBERS} / etcd_mvcc_db_total_size_in_bytes{MEMBERS} < 0.5

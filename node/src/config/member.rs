@@ -9,8 +9,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use jwt::Jwt;
 use server::config::{
-    Auth, AuthToken, AutoCompaction, Background, Cluster, Features, QUOTA_BYTES_DEFAULT, Raft,
-    Repair, Requests, Storage, Transport, VersionHold,
+    Auth, AuthToken, AutoCompaction, Background, Budget, Cluster, Features, QUOTA_BYTES_DEFAULT,
+    Raft, Repair, Requests, Storage, Transport, VersionHold,
 };
 use tls::{Connector, Protocols};
 
@@ -216,12 +216,16 @@ pub(super) fn storage(given: &Given, data_dir: PathBuf) -> Result<Storage> {
             bytes if bytes < 0 => None,
             bytes => Some(bytes as u64),
         },
+        auto_limit: given.bool("auto-limit"),
+        prefix_budgets: Budget::parse_list(given.text("prefix-budgets"))
+            .map_err(|error| anyhow!("--prefix-budgets: {error}"))?,
         auto_defrag: given.bool("auto-defrag"),
         index_cache_bytes_min: u64::try_from(given.int("index-cache-min-bytes")).ok(),
-        backend_batch_interval: or_default(
+        backend_batch_interval: Some(or_default(
             given.duration("backend-batch-interval"),
-            Duration::from_millis(100),
-        ),
+            Duration::ZERO,
+        ))
+        .filter(|interval| !interval.is_zero()),
         backend_batch_limit: match given.int("backend-batch-limit") {
             0 => 10_000,
             ..0 => 1,

@@ -8,6 +8,7 @@
 mod backup;
 mod large;
 mod many;
+mod overload;
 mod store;
 
 use std::fmt::Write as _;
@@ -89,6 +90,8 @@ enum Part {
     Starts,
     Maintenance,
     Many,
+    /// A runaway, floods and a quiet store, always with three members
+    Overload,
 }
 
 #[derive(Debug)]
@@ -126,7 +129,7 @@ pub(crate) fn main(flags: &Flags) -> Result<()> {
     for (name, value) in machine(&dir) {
         writeln!(text, "{name}: {value}")?;
     }
-    writeln!(text, "\n{:48}{:>9}{:>9}{:>8}  goal", "", "quorate", "etcd", "ratio")?;
+    writeln!(text, "\n{:56}{:>9}{:>9}{:>8}  goal", "", "quorate", "etcd", "ratio")?;
     let mut failures = Vec::new();
     for figure in &own {
         let theirs = theirs.iter().find(|other| other.name == figure.name).map(|other| other.value);
@@ -139,7 +142,7 @@ pub(crate) fn main(flags: &Flags) -> Result<()> {
 }
 
 fn measure(flags: &Flags, side: Side, program: &Path, dir: &Path) -> Result<Vec<Figure>> {
-    let store = || Store::create(side, program, flags, dir);
+    let store = || Store::create(side, program, flags, dir, flags.members, 1 << 40);
     let wants = |part| flags.only.contains(&part);
     let mut figures = Vec::new();
     if wants(Part::Starts) || wants(Part::Maintenance) {
@@ -155,6 +158,11 @@ fn measure(flags: &Flags, side: Side, program: &Path, dir: &Path) -> Result<Vec<
     if wants(Part::Many) {
         for case in many::CASES {
             figures.extend(case(&store()?, flags.many)?);
+        }
+    }
+    if wants(Part::Overload) {
+        for (quota_bytes, case) in overload::CASES {
+            figures.extend(case(&Store::create(side, program, flags, dir, 3, quota_bytes)?)?);
         }
     }
     Ok(figures)
@@ -188,7 +196,7 @@ impl Figure {
             _ => String::new(),
         };
         format!(
-            "{:48}{:>9}{:>9}{:>8}  {goal}",
+            "{:56}{:>9}{:>9}{:>8}  {goal}",
             self.name,
             cell(self.value),
             theirs.map_or_else(String::new, cell),

@@ -9,7 +9,7 @@ use simkernel::{Ambush, Command, End, Machine, MachineId};
 
 use crate::cluster::{CLIENT_PORT, DATA, Node, PEER_PORT, Stage, WAL, peer_url};
 use crate::properties::Observation;
-use crate::settings::DRIFT_PPM_MAX;
+use crate::settings::{DRIFT_PPM_MAX, SMALL_QUOTA_BYTES};
 use crate::world::World;
 use crate::{Breakage, FAULTS_TO_US, MILLISECOND_US, SECOND_US};
 
@@ -238,6 +238,8 @@ fn command(world: &World, machine: MachineId) -> Command {
         format!("--initial-cluster={}", urls.join(",")),
         format!("--initial-cluster-state={}", if is_founder { "new" } else { "existing" }),
         format!("--quota-backend-bytes={}", settings.quota_bytes.unwrap_or(0)),
+        // With a limit, the workload of space would rarely reach the alarm.
+        format!("--auto-limit={}", settings.quota_bytes != Some(SMALL_QUOTA_BYTES)),
         "--max-learners=8".to_owned(),
         "--bcrypt-cost=4".to_owned(),
     ];

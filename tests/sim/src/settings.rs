@@ -13,6 +13,9 @@ pub(crate) const DRIFT_PPM_MAX: u64 = 10_000;
 /// With this `GOMEMLIMIT`, clients reach the limits of a member's memory.
 pub(crate) const SHORT_MEMORY: &str = "8MiB";
 
+/// The smaller of the two quotas.
+pub(crate) const SMALL_QUOTA_BYTES: u64 = 192 << 10;
+
 /// A flag keeps its default in one of four runs, and otherwise has one of these values.
 const FLAGS: &[(&str, &[&str])] = &[
     ("snapshot-count", &["20", "80", "200"]),
@@ -112,7 +115,7 @@ impl Settings {
             stall_us: pick(rng, &[3, 30, 300]) * MILLISECOND_US,
             sync_us: pick(rng, &[200, 3_000, 20_000]),
             delay_us: pick(rng, &[100, 1_000, 10_000]),
-            quota_bytes: pick(rng, &[None, None, Some(192 << 10), Some(384 << 10)]),
+            quota_bytes: pick(rng, &[None, None, Some(SMALL_QUOTA_BYTES), Some(384 << 10)]),
             memory: pick(rng, &["4GiB", "4GiB", SHORT_MEMORY]),
             flags: draw_some(rng, FLAGS),
             limits: draw_some(rng, LIMITS),

@@ -72,6 +72,8 @@ macro_rules! errors {
             /// A rejected request for which etcd has no error. The code is `FailedPrecondition`;
             /// the text begins with [`QUORATE_PREFIX`].
             Refused(Cow<'static, str>),
+            /// The same with the code `ResourceExhausted`, which no client repeats by itself.
+            Exhausted(Cow<'static, str>),
             /// An error of the table together with its reason. Clients compare code and text, so
             /// these do not change; the reason is sent in the metadata of the response.
             Explained {
@@ -94,6 +96,7 @@ macro_rules! errors {
                     $(Error::$name => Code::$code,)*
                     Error::Explained { error, .. } => error.code(),
                     Error::Refused(_) => Code::FailedPrecondition,
+                    Error::Exhausted(_) => Code::ResourceExhausted,
                     Error::Other(_) => Code::Unknown,
                 }
             }
@@ -103,7 +106,7 @@ macro_rules! errors {
                 match self {
                     $(Error::$name => $text,)*
                     Error::Explained { error, .. } => error.text(),
-                    Error::Refused(text) | Error::Other(text) => text,
+                    Error::Refused(text) | Error::Exhausted(text) | Error::Other(text) => text,
                 }
             }
         }

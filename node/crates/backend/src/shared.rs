@@ -51,6 +51,12 @@ impl Backend {
         self.shared.size_in_use_bytes.load(Ordering::Relaxed)
     }
 
+    /// About the size of the changes that [`Backend::size_in_use_bytes`] does not include yet.
+    pub fn uncommitted_bytes(&self) -> u64 {
+        let layers = self.shared.layers.read();
+        (layers.pending.bytes() + layers.frozen.as_ref().map_or(0, |frozen| frozen.bytes())) as u64
+    }
+
     /// The consistent index of the last commit. Entries up to it survive a power failure.
     pub fn committed_index(&self) -> u64 {
         self.shared.committed_index.load(Ordering::Acquire)

@@ -45,7 +45,7 @@ pub const FLAGS: &[Flag] = flags! {
     "max-wals" Unsigned, "5", All, Local, Extra, "Maximum number of wal files to retain (0 is unlimited).";
     "quota-backend-bytes" Int, "0", All, Shared, Field("quotaBackendBytes"), "Raise alarms when backend size exceeds the given quota (0 defaults to 2 GiB, <0 turns it off).";
     "backend-bbolt-freelist-type" Ignored, "map", All, Local, Unsupported, "Freelist type of bbolt; no effect in Quorate.";
-    "backend-batch-interval" Duration, "0", All, Local, Extra, "Maximum time before the backend transaction is committed (0 defaults to 100ms).";
+    "backend-batch-interval" Duration, "0", All, Local, Extra, "Maximum time before the backend transaction is committed (0 defaults to 100ms, and to 5s while there are few changes).";
     "backend-batch-limit" Int, "0", All, Local, Extra, "Maximum operations before the backend transaction is committed (0 defaults to 10000).";
     "max-txn-ops" Unsigned, "128", All, Equal, Field("maxTxnOps"), "Maximum number of operations permitted in a transaction.";
     "max-request-bytes" Unsigned, "1572864", All, Equal, Field("maxRequestBytes"), "Maximum client request size in bytes the server will accept.";
@@ -61,6 +61,8 @@ pub const FLAGS: &[Flag] = flags! {
     "memory-mlock" Bool, "false", Since(6), Local, Extra, "Lock the database in memory, so that reads never wait for the disk.";
     "feature-gates" Text, "", Since(6), Shared, Matching("([A-Za-z]+=(true|false)(,|$))*"), "A set of key=value pairs that describe server level feature gates.";
     "auto-defrag" Bool, "true", Never, Local, Field("autoDefrag"), "Defragment the database while serving when much of it is free or it nears its quota. The quota then limits the part in use, not the file.";
+    "auto-limit" Bool, "true", Never, Local, Extra, "Refuse the new keys of a prefix that fills the database, and slow its updates, before the quota stops all writes. If false, the prefix is only reported.";
+    "prefix-budgets" Text, "", Never, Local, Field("prefixBudgets"), "Comma-separated PREFIX=BYTES. A prefix whose keys and values take that much accepts no new keys.";
     "auto-repair" Bool, "true", Never, Local, Extra, "Replace a damaged database by that of a peer, if the log is intact.";
     "repair-diverged" Bool, "false", Never, Local, Extra, "No effect: a member whose hash differs from that of a majority keeps its database.";
     "scrub-interval" Duration, "24h", Never, Local, Extra, "Time between two slow passes that search the database for damage and compare the hashes of the members (0 turns them off).";

@@ -236,7 +236,7 @@ impl Mvcc {
         Ok(kv.map(|kv| (Some(kv), current)))
     }
 
-    fn try_range(
+    pub(crate) fn try_range(
         &self,
         options: &RangeOptions<'_>,
         pinned: Option<i64>,

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use backend::View;
 use parking_lot::{Mutex, RwLock};
@@ -11,7 +12,7 @@ use crate::hash::KeyValueHash;
 use crate::operations::Counters;
 use crate::state::State;
 use crate::watch::WatchHub;
-use crate::{Error, Operations, Revision};
+use crate::{Error, Observer, Operations, Revision};
 
 /// The store. Any thread may read it; only the one [`MvccWriter`](crate::MvccWriter)
 /// changes it.
@@ -29,6 +30,7 @@ pub struct Mvcc {
     /// Total bytes of keys and values put since the start.
     pub(crate) put_bytes: AtomicU64,
     pub(crate) operations: Counters,
+    pub(crate) observer: OnceLock<Arc<dyn Observer>>,
 }
 
 impl Mvcc {
@@ -42,6 +44,7 @@ impl Mvcc {
             hub: WatchHub::new(state.current),
             put_bytes: AtomicU64::new(0),
             operations: Counters::default(),
+            observer: OnceLock::new(),
             state: RwLock::new(state),
             compactions: Mutex::new(queue),
             missing_record: Mutex::default(),

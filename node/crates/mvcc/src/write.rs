@@ -161,6 +161,9 @@ impl<'a> WriteTxn<'a> {
         self.mvcc.put_bytes.fetch_add((key.len() + value.len()) as u64, Ordering::Relaxed);
         let revision = self.next_revision();
         let inserted = self.index().put(&key, revision, lease != 0);
+        if let Some(observer) = self.mvcc.observer.get() {
+            observer.put(&key, value.len(), inserted.prior.is_none());
+        }
         let prior_lease = match inserted.prior {
             Some(prior) => self.lease_of(prior)?,
             None => 0,
@@ -232,6 +235,9 @@ impl<'a> WriteTxn<'a> {
     fn tombstone(&mut self, key: &[u8]) -> Option<Prior> {
         let revision = self.next_revision();
         let prior = self.index().tombstone(key, revision)?;
+        if let Some(observer) = self.mvcc.observer.get() {
+            observer.delete(key);
+        }
         let record_key = RecordKey { revision, tombstone: true };
         self.writer.put(Bucket::Key, &record_key.to_bytes(), record::tombstone(key));
         self.written += 1;

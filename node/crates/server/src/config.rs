@@ -24,6 +24,8 @@ pub const QUORATE_VERSION: &str = match option_env!("QUORATE_VERSION") {
     None => env!("CARGO_PKG_VERSION"),
 };
 
+pub use overload::Budget;
+
 /// The quota for `--quota-backend-bytes=0`, as in etcd: 2 GiB.
 pub const QUOTA_BYTES_DEFAULT: u64 = 2 * 1024 * 1024 * 1024;
 
@@ -119,12 +121,16 @@ pub struct Storage {
     pub max_wals: usize,
     /// `--quota-backend-bytes`; `None`: no quota (a negative flag)
     pub quota_bytes: Option<u64>,
+    /// `--auto-limit`
+    pub auto_limit: bool,
+    /// `--prefix-budgets`
+    pub prefix_budgets: Vec<Budget>,
     /// `--auto-defrag`
     pub auto_defrag: bool,
     /// `--index-cache-min-bytes`; `None`: no cache (a negative flag)
     pub index_cache_bytes_min: Option<u64>,
-    /// `--backend-batch-interval`
-    pub backend_batch_interval: Duration,
+    /// `--backend-batch-interval`; `None`: 100 ms, and longer for a small batch
+    pub backend_batch_interval: Option<Duration>,
     /// `--backend-batch-limit`
     pub backend_batch_limit: usize,
     /// The memory of the machine or the container; no flag sets it.
@@ -328,6 +334,21 @@ impl Storage {
         self.quota_bytes.map_or(u64::MAX, |quota| quota / 5 * 4)
     }
 
+    /// The longest time between a change and its commit, unless the commit is deferred.
+    pub(crate) fn batch_interval(&self) -> Duration {
+        self.backend_batch_interval.unwrap_or(Duration::from_millis(100))
+    }
+
+    /// The commits of small batches are deferred while the file is smaller than this. Near the quota
+    /// its size must be current. With `--wal-dir`, only commits show that its own disk hangs.
+    pub(crate) fn deferring_bytes_max(&self) -> u64 {
+        const QUOTA_MARGIN_BYTES: u64 = 4 << 20;
+        if self.backend_batch_interval.is_some() || self.wal_dir.is_some() {
+            return 0;
+        }
+        self.quota_bytes.map_or(u64::MAX, |quota| quota.saturating_sub(QUOTA_MARGIN_BYTES))
+    }
+
     /// `<data-dir>/member`
     pub fn member_dir(&self) -> PathBuf {
         self.data_dir.join("member")
@@ -367,9 +388,11 @@ impl Default for Storage {
             max_snapshots: 5,
             max_wals: 5,
             quota_bytes: Some(QUOTA_BYTES_DEFAULT),
+            auto_limit: true,
+            prefix_budgets: Vec::new(),
             auto_defrag: true,
             index_cache_bytes_min: Some(64 << 20),
-            backend_batch_interval: Duration::from_millis(100),
+            backend_batch_interval: None,
             backend_batch_limit: 10_000,
             memory_bytes: u64::MAX,
             results_bytes_max: usize::MAX,

@@ -50,6 +50,7 @@ pub use self::metrics::process::{count_dropped_log_lines, observe_log};
 pub use health::signs::LogOutput;
 pub use loops::raft_client::RaftClient;
 pub use member::{Member, from_mvcc};
+pub use overload::REFUSAL_PREFIX;
 pub use peers::relay::{AcceptedTunnel, RelayedClient};
 pub use platform::{ColdRead, give_way, without_disk};
 pub use quorum::TEST_DISKS_METADATA;

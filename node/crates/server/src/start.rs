@@ -67,6 +67,7 @@ use crate::state::health::HealthState;
 use crate::state::peer_diagnostics::PeerDiagnostics;
 use crate::state::progress::RaftProgress;
 use crate::state::running_clock::RunningClock;
+use crate::state::space::Space;
 use crate::state::{CurrentState, State};
 
 /// Bytes of applied entries that stay in memory although no active follower needs them. For a
@@ -257,6 +258,7 @@ struct Shared {
     committer: Arc<committer::Control>,
     peer_diagnostics: Arc<PeerDiagnostics>,
     health: Arc<HealthState>,
+    space: Arc<Space>,
     stats: Arc<Stats>,
     wal_metrics: Arc<WalMetrics>,
     log_hold: Arc<LogHold>,
@@ -283,7 +285,10 @@ impl Shared {
         let progress = Arc::new(RaftProgress::new(id, raft.tick, term, recovered.applied));
         let wal_metrics: Arc<WalMetrics> = Arc::default();
         let wal_dir = config.storage.wal_dir();
+        let space = Arc::new(Space::new(&config.storage));
+        applier.mvcc().observe(space.clone());
         Ok(Shared {
+            space,
             log_hold: Arc::new(LogHold::new(progress.clone(), wal_metrics.clone(), wal_dir)),
             id,
             cluster_id,
@@ -420,7 +425,7 @@ fn start_committer(
     CommitterThread::start(
         committer,
         shared.committer.clone(),
-        storage.backend_batch_interval,
+        storage.batch_interval(),
         Arc::new(move |reason| lifecycle.fatal(reason)),
     )
 }
@@ -440,6 +445,7 @@ fn start_applier(
     let applier_loop = ApplierLoop {
         applier,
         health: shared.health.clone(),
+        space: shared.space.clone(),
         snapshots,
         v2_keys,
         publisher: Publisher::new(
@@ -608,6 +614,10 @@ fn create_member(
         verified_tokens: VerifiedTokens::default(),
         checkpointing: tokio::sync::RwLock::default(),
         caught_up_with: 0.into(),
+        space: shared.space.clone(),
+        turns: Mutex::default(),
+        started: std::time::Instant::now(),
+        was_full: false.into(),
         tunnels: Default::default(),
         repair_transfers: Mutex::default(),
         disk,

@@ -11,15 +11,14 @@
 //! Not in this crate: clocks, threads, the database, and the permission to read a report.
 #![forbid(unsafe_code)]
 
-mod prefix;
+pub mod prefix;
 mod report;
 mod scan;
 mod tally;
 mod traffic;
 pub mod wire;
 
-pub use prefix::is_kubernetes;
-pub use report::{Key, Load, Order, Prefix, Rate, Report, Request, Space, Watchers};
+pub use report::{Key, Load, Order, Prefix, PrefixStage, Rate, Report, Request, Space, Watchers};
 pub use scan::Scan;
 pub use traffic::{Call, Client, Sample, Sampler, Traffic, WINDOW_SECONDS_MAX};
 

@@ -3,7 +3,8 @@
 /// A longer prefix would be an ID rather than a name; the key counts for a shorter one.
 const PREFIX_BYTES_MAX: usize = 128;
 
-pub(crate) const KUBERNETES: &str = "/registry/";
+/// The folder of all keys of Kubernetes.
+pub const KUBERNETES: &str = "/registry/";
 
 /// The folders of Kubernetes' own resource types.
 const BUILT_IN: &str = "
@@ -20,7 +21,7 @@ const BUILT_IN: &str = "
 
 /// The resource type of a key of Kubernetes, otherwise the first two folders. It ends with a slash,
 /// or is empty.
-pub(crate) fn of(key: &[u8]) -> &[u8] {
+pub fn of(key: &[u8]) -> &[u8] {
     let two = folders(key, 2);
     // Custom resources are below their API group, and two types share `services`.
     let is_deeper = two
@@ -30,7 +31,7 @@ pub(crate) fn of(key: &[u8]) -> &[u8] {
 }
 
 /// The first `count` folders of a key, or as many as it has.
-pub(crate) fn folders(key: &[u8], count: usize) -> &[u8] {
+pub fn folders(key: &[u8], count: usize) -> &[u8] {
     let bytes = key.iter().enumerate().take(PREFIX_BYTES_MAX).skip(1);
     let last = bytes.filter(|(_, byte)| **byte == b'/').take(count).last();
     &key[..last.map_or(0, |(at, _)| at + 1)]
@@ -43,6 +44,17 @@ pub fn is_kubernetes(prefix: &str) -> bool {
     name.is_some_and(|name| BUILT_IN.split_whitespace().any(|known| known == name))
 }
 
+/// Whether a prefix is a resource type of Kubernetes, also a custom one. Each user of that cluster can
+/// list these names.
+pub fn is_resource_type(prefix: &str) -> bool {
+    let name = prefix.strip_prefix(KUBERNETES).and_then(|name| name.strip_suffix('/'));
+    let is_plain = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-');
+    let is_custom = |(group, plural): (&str, &str)| {
+        group.contains('.') && group.bytes().chain(plural.bytes()).all(is_plain)
+    };
+    is_kubernetes(prefix) || name.and_then(|name| name.split_once('/')).is_some_and(is_custom)
+}
+
 /// The prefix in a report.
 pub(crate) fn name(prefix: &[u8]) -> String {
     match prefix {
@@ -53,6 +65,19 @@ pub(crate) fn name(prefix: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn the_name_of_an_object_is_no_resource_type() {
+        for (prefix, expected) in [
+            ("/registry/pods/", true),
+            ("/registry/a.io/things/", true),
+            ("/registry/a.io/things/ns/", false),
+            ("/registry/secrets/team/", false),
+            ("/app/a.io/things/", false),
+        ] {
+            assert_eq!(super::is_resource_type(prefix), expected, "{prefix}");
+        }
+    }
+
     #[test]
     fn a_prefix_is_a_resource_type_or_two_folders() {
         for (key, prefix) in [

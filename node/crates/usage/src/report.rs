@@ -36,6 +36,18 @@ pub struct Report {
     /// By client; those that lag most first.
     #[prost(message, repeated, tag = "4")]
     pub watchers: Vec<Watchers>,
+    #[prost(message, repeated, tag = "5")]
+    pub stages: Vec<PrefixStage>,
+}
+
+/// A prefix that fills the database, or whose writes are refused.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message, Serialize)]
+pub struct PrefixStage {
+    #[prost(string, tag = "1")]
+    pub prefix: String,
+    /// `filling`, `limited` or `over_budget`.
+    #[prost(string, tag = "2")]
+    pub stage: String,
 }
 
 /// What a database contains. Bytes are those of keys and values.

@@ -108,6 +108,7 @@ fn of_cluster(cluster: &Cluster, report: &Report, findings: &mut Vec<ClusterFind
         of_member(cluster, member, report.silence_of(member), findings);
     }
     agreement(cluster, findings);
+    prefixes(cluster, findings);
     let largest = cluster.answers().find_map(|(_, answer)| answer.largest_prefixes.as_ref());
     let largest = largest.map_or(String::new(), |phrase| format!("; {phrase}"));
     for alarm in &cluster.alarms {
@@ -349,6 +350,33 @@ fn of_member(
             format!("old revisions will fill the quota of {name} in about {left}, and nothing compacts them"),
             "set --auto-compaction-retention, for example to 1h (with the operator: spec.options.autoCompaction), or run `etcdctl compact` regularly",
         ));
+    }
+}
+
+/// Names the prefixes that fill the database, each once with the furthest stage at any member.
+fn prefixes(cluster: &Cluster, findings: &mut Vec<ClusterFinding>) {
+    const STOP: &str = "find its client with `quorate top` and stop it, then delete keys and compact; or raise --quota-backend-bytes";
+    let all: std::collections::BTreeSet<_> =
+        cluster.answers().flat_map(|(_, answer)| &answer.stages).collect();
+    for usage::PrefixStage { prefix, stage } in &all {
+        let is_limited =
+            || all.iter().any(|other| other.prefix == *prefix && other.stage == "limited");
+        let (code, state, remedy) = match stage.as_str() {
+            "filling" if !is_limited() => ("prefix_fills", "is filling the database", STOP),
+            "limited" => (
+                "prefix_limited",
+                "has nearly filled the database, and most of its writes are refused",
+                STOP,
+            ),
+            "over_budget" => (
+                "prefix_over_budget",
+                "has reached its budget, and accepts no new keys",
+                "delete keys, or raise its budget in --prefix-budgets (with the operator: spec.options.prefixBudgets)",
+            ),
+            _ => continue,
+        };
+        let message = format!("the prefix {prefix} {state}");
+        findings.push(ClusterFinding::new(Severity::Warning, code, None, message, remedy));
     }
 }
 

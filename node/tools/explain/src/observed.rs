@@ -84,6 +84,8 @@ pub struct Answer {
     pub received_bytes: BTreeMap<u64, u64>,
     /// With NOSPACE, a phrase that names them.
     pub largest_prefixes: Option<String>,
+    /// The prefixes that fill the database or are refused. Their names are safe for a terminal.
+    pub stages: Vec<usage::PrefixStage>,
 }
 
 /// The response of a member to [`health::METHOD`], parsed, bounded and safe for a terminal.

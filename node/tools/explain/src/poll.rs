@@ -15,6 +15,10 @@ use crate::glimpse::{ACTIVE_PEERS, Glimpse, RECEIVED_BYTES, by_peer, gauge, seri
 use crate::observed::{Alarm, Answer, Listed, PolledEndpoint, Program};
 use crate::silence::{self, Silence};
 
+/// The limits for the prefixes in an answer, which may come from any server.
+const STAGES_MAX: usize = 40;
+const PREFIX_CHARS_MAX: usize = 160;
+
 /// Limit for endpoints from member lists, which are data from the network.
 const ENDPOINTS_MAX: usize = 200;
 
@@ -188,10 +192,21 @@ pub async fn poll(
         }
         answer.holds_version = gauge(&metrics, "quorate_cluster_version_held") > 0;
         answer.history_full_seconds = gauge(&metrics, "quorate_history_full_seconds");
+        let label = |name| series(&metrics, "quorate_prefix_stage", name).map(|(text, _)| text);
+        answer.stages = label("prefix").zip(label("stage")).take(STAGES_MAX).map(stage).collect();
         // The status of etcd 3.5 has no quota.
         if answer.quota_bytes == 0 {
             answer.quota_bytes = gauge(&metrics, "etcd_server_quota_backend_bytes");
         }
+    }
+    // Metrics do not name every prefix.
+    if !answer.stages.is_empty()
+        && let Ok(Some(report)) =
+            tokio::time::timeout(timeout, usage_of(endpoint, target, usage::Request::default()))
+                .await
+    {
+        let named = report.stages.iter().take(STAGES_MAX);
+        answer.stages = named.map(|named| stage((&named.prefix, &named.stage))).collect();
     }
     let is_full = answer.alarms.iter().any(|alarm| alarm.kind == "NOSPACE");
     if is_full && answer.program != Program::Etcd {
@@ -207,14 +222,26 @@ async fn request_metrics(endpoint: String, security: client::Security) -> Option
 
 /// `None` without the role `root`, and until the member has scanned its database.
 async fn largest_prefixes(endpoint: &str, target: &Target, wait: Duration) -> Option<String> {
-    let mut connection = target.open(endpoint).await.ok()?.without_login().ok()?;
     let request = usage::Request {
         window_seconds: 0,
         wants_space: true,
         wait_ms: wait.as_millis().try_into().ok()?,
     };
-    let report: usage::Report = connection.unary(usage::METHOD, &request).await.ok()?;
-    report.space?.largest_prefixes()
+    usage_of(endpoint, target, request).await?.space?.largest_prefixes()
+}
+
+async fn usage_of(
+    endpoint: &str,
+    target: &Target,
+    request: usage::Request,
+) -> Option<usage::Report> {
+    let mut connection = target.open(endpoint).await.ok()?.without_login().ok()?;
+    connection.unary(usage::METHOD, &request).await.ok()
+}
+
+fn stage((prefix, stage): (&str, &str)) -> usage::PrefixStage {
+    let prefix = readable::printable_within(prefix, PREFIX_CHARS_MAX);
+    usage::PrefixStage { prefix, stage: stage.to_owned() }
 }
 
 async fn calls(endpoint: &str, target: &Target) -> Result<Answer, Error> {
@@ -262,6 +289,7 @@ async fn calls(endpoint: &str, target: &Target) -> Result<Answer, Error> {
         is_downgrading: status.downgrade_info.is_some_and(|info| info.enabled),
         holds_version: false,
         history_full_seconds: 0,
+        stages: Vec::new(),
         storage_version: status.storage_version,
         members: list
             .members

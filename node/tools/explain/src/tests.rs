@@ -64,6 +64,7 @@ fn answer(id: u64, members: &[u64]) -> Answer {
         holds_version: false,
         largest_prefixes: None,
         history_full_seconds: 0,
+        stages: Vec::new(),
         storage_version: String::new(),
         members: members.iter().map(|id| listed(*id)).collect(),
         connected: Some(

@@ -360,12 +360,13 @@ mod tests {
         });
     }
 
-    /// `kubectl apply` copies an object into an annotation, which may have 256 KiB.
+    /// `kubectl apply` copies an object into an annotation, which may have 256 KiB. The margin is for
+    /// its escapes, and for the labels and annotations of other tools.
     #[test]
     fn definitions_are_small_enough_for_kubectl_apply() {
         for definition in definitions() {
             let bytes = definition.to_string().len();
-            assert!(bytes < 200 << 10, "{}: {bytes}", file_name(&definition));
+            assert!(bytes < 224 << 10, "{}: {bytes}", file_name(&definition));
         }
     }
 

@@ -89,7 +89,7 @@ pub use steering::{
 pub use store::{AzureContainer, Bucket, GcsBucket, RestoreFrom, Store, StoreVolume};
 pub use template::{
     AutoCompaction, CompactionMode, Image, MemberStorage, MemberTemplate, Options, PodTemplate,
-    PullPolicy, PullSecret, StorageType, Transport,
+    PrefixBudget, PullPolicy, PullSecret, StorageType, Transport,
 };
 pub use tls::{CLIENTS_RESTARTED_ANNOTATION, LifetimeText, TlsStatus};
 pub use values::{DurationText, Error, MemberIdText, QuantityText, RetentionText};

@@ -223,6 +223,11 @@ pub struct Options {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_backend_bytes: Option<QuantityText>,
 
+    /// Fixed budgets by key prefix. Without them, only a prefix that is about to fill the quota is limited.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["prefix"]))]
+    pub prefix_budgets: Vec<PrefixBudget>,
+
     /// Automatic compaction of old revisions. Without it, revisions are kept until a client compacts the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_compaction: Option<AutoCompaction>,
@@ -288,6 +293,17 @@ pub struct Options {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub extra_args: Vec<ExtraArg>,
+}
+
+/// The most that one key prefix may take.
+#[derive(JsonSchema, Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct PrefixBudget {
+    /// The beginning of the keys, such as /registry/events/.
+    #[schemars(length(max = 128), pattern(r"^[A-Za-z0-9/._:@-]+$"))]
+    pub prefix: String,
+
+    /// Size of its live keys and values, such as 500Mi, from which on it accepts no new keys.
+    pub size: QuantityText,
 }
 
 /// Automatic compaction of old revisions.

@@ -571,8 +571,13 @@ fn options(options: &Options) -> Vec<String> {
     let ms = |value: &Option<DurationText>| Some(value.as_ref()?.as_ms().ok()?.to_string());
     let number = |value: Option<i64>| value.map(|number| number.to_string());
     let compaction = options.auto_compaction.as_ref();
+    let budgets = options.prefix_budgets.iter();
+    let budgets: Vec<String> = budgets
+        .filter_map(|budget| Some(format!("{}={}", budget.prefix, budget.size.as_bytes().ok()?)))
+        .collect();
     let typed = [
         ("quota-backend-bytes", bytes(&options.quota_backend_bytes)),
+        ("prefix-budgets", (!budgets.is_empty()).then(|| budgets.join(","))),
         ("auto-compaction-mode", compaction.map(|compaction| compaction.mode.as_flag().to_owned())),
         ("auto-compaction-retention", compaction.map(|compaction| compaction.retention.0.clone())),
         ("auto-defrag", options.auto_defrag.map(|is_on| is_on.to_string())),

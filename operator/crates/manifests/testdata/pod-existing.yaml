@@ -14,7 +14,7 @@ metadata:
     app.kubernetes.io/version: 0.1.0
     quorate.dev/cluster: orders
     quorate.dev/member: orders-7
-    quorate.dev/revision: 96cb56395442
+    quorate.dev/revision: 1a53b66512f5
     quorate.dev/voter: 'false'
     team: orders
   name: orders-7
@@ -60,6 +60,7 @@ spec:
     - --max-learners=2
     - --feature-gates=InitialCorruptCheck=true,CompactHashCheck=true
     - --quota-backend-bytes=8589934592
+    - --prefix-budgets=/registry/events/=1073741824,logs/=1000
     - --auto-compaction-mode=revision
     - --auto-compaction-retention=1000
     - --auto-defrag=false

@@ -37,6 +37,7 @@ fn large() -> QuorateCluster {
   image: {repository: registry.example/quorate, pullPolicy: Always, pullSecrets: [{name: pull}]},
   storage: {size: 20Gi, className: fast, retention: Delete},
   options: {quotaBackendBytes: 8Gi, autoCompaction: {mode: Revision, retention: '1000'}, snapshotCount: 5000,
+            prefixBudgets: [{prefix: /registry/events/, size: 1Gi}, {prefix: logs/, size: 1000}],
             autoDefrag: false, heartbeatInterval: 50ms, electionTimeout: 1s500ms},
   membership: {domain: cluster.local},
   podTemplate: {labels: {team: orders, quorate.dev/cluster: other}, annotations: {note: x},

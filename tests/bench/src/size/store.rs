@@ -44,10 +44,16 @@ pub(super) struct Store {
 }
 
 impl Store {
-    pub(super) fn create(side: Side, program: &Path, flags: &Flags, dir: &Path) -> Result<Store> {
+    pub(super) fn create(
+        side: Side,
+        program: &Path,
+        flags: &Flags,
+        dir: &Path,
+        members: usize,
+        quota_bytes: u64,
+    ) -> Result<Store> {
         let name = format!("size-{}-{}", side.name(), std::process::id());
         let dir = TemporaryDir(dir.join(&name));
-        let members = flags.members;
         let logs =
             flags.wal_dir.as_ref().map(|directory| TemporaryDir(directory.join(name + "-wal")));
         let options = Options {
@@ -55,7 +61,7 @@ impl Store {
             members,
             base_port: free_block(23_790, members + 1)?,
             dir: dir.0.clone(),
-            flags: vec!["--quota-backend-bytes=1099511627776".to_owned()],
+            flags: vec![format!("--quota-backend-bytes={quota_bytes}")],
             tls: false,
         };
         let mut cluster = Cluster::prepare(&options)?;

@@ -34,6 +34,7 @@ mod metrics;
 mod migrate_check;
 mod migration;
 mod model;
+mod overload;
 mod permissions;
 mod plain_http;
 mod procedures;

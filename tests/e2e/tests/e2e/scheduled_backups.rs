@@ -257,6 +257,8 @@ fn the_backup_from_before_a_recovery_stays_with_or_without_an_archive() {
     archived.await_archive(2);
     let time = format!("--time={}", archived.head()["time"].as_str().expect("a time"));
 
+    // The only member of a cluster would need no recovery.
+    cluster.etcdctl().ok(&["member", "add", "lost", "--learner", "--peer-urls=http://127.0.0.1:1"]);
     let member = &mut cluster.members[0];
     member.kill();
     let mut recover = Command::new(testkit::quorate());

@@ -187,7 +187,8 @@ fn a_full_database_fires_alerts() {
         return;
     };
     let mut wanted = spec(1);
-    wanted["options"] = json!({"quotaBackendBytes": "16Mi", "autoDefrag": false});
+    wanted["options"] = json!({"quotaBackendBytes": "16Mi", "autoDefrag": false,
+        "prefixBudgets": [{"prefix": "/registry/events/", "size": "1k"}]});
     let (cluster, operator) = start(world, "alerts-full", &wanted);
     // Otherwise the operator would compact and defragment it at once.
     cluster.patch(&json!({"paused": true}));
@@ -195,6 +196,10 @@ fn a_full_database_fires_alerts() {
     let prometheus = Prometheus::start(&cluster, &operator);
     let full =
         ["etcdDatabaseQuotaLowSpace", "QuorateAlarmRaised", "etcdHighNumberOfFailedGRPCRequests"];
+    prometheus.assert_fires(&["QuoratePrefixFillsDatabase"], || {
+        etcdctl.ok(&["put", "/registry/events/a", &"x".repeat(1000)]);
+    });
+    etcdctl.ok(&["del", "/registry/events/a"]);
     // These alerts must come while there is still space.
     let early = ["etcdExcessiveDatabaseGrowth", "QuorateHistoryFillsDatabase"];
     prometheus.assert_fires(&early, || {

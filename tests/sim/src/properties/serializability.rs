@@ -73,6 +73,7 @@ impl Serializability {
             (request, Err(Error::NoSpace)) if may_be_full && !request.is_read() => return Ok(0),
             // The property "rejections" checks that such a put is never executed.
             (request, Err(error)) if is_refused_for_memory(request, error) => return Ok(0),
+            (Request::Kv(op), Err(error)) if is_limited(op, error) => return Ok(0),
             // A member has applied a change of users or roles during the call, perhaps an old one.
             (_, Err(Error::AuthOldRevision)) if model.latest().users.has_changed() => {
                 return Ok(0);
@@ -145,6 +146,22 @@ fn is_refused_for_memory(request: &Request, error: &Error) -> bool {
     const SMALL_BYTES_MAX: usize = 4096;
     matches!(request, Request::Kv(Op::RequestPut(put)) if put.encoded_len() > SMALL_BYTES_MAX)
         && matches!(error, Error::Refused(text) if text.starts_with("quorate: clients hold "))
+}
+
+/// Whether an error names a limited prefix, to which the operation has a put.
+fn is_limited(op: &Op, error: &Error) -> bool {
+    let rest = error.text().strip_prefix("quorate: the prefix ");
+    let Some((prefix, _)) = rest.and_then(|rest| rest.split_once(" has filled ")) else {
+        return false;
+    };
+    match op {
+        Op::RequestPut(put) => put.key.starts_with(prefix.as_bytes()),
+        Op::RequestTxn(txn) => {
+            let mut ops = txn.success.iter().chain(&txn.failure).flat_map(|op| &op.request);
+            ops.any(|op| is_limited(op, error))
+        }
+        _ => false,
+    }
 }
 
 /// A member rejects a request without permission before it enters the log.

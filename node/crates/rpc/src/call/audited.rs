@@ -259,5 +259,6 @@ fn is_ambiguous(status: &Status) -> bool {
         matches!(error.code(), Code::Unavailable | Code::Canceled | Code::DeadlineExceeded);
     // The texts that etcd does not have, such as that of `Status::after_write`, keep their own code.
     let is_own = matches!(status.code, Code::Unavailable | Code::ResourceExhausted);
-    (is_late || is_own) && !matches!(error, NoSpace | TooManyRequests)
+    let is_limited = status.message.starts_with(server::REFUSAL_PREFIX);
+    (is_late || is_own) && !is_limited && !matches!(error, NoSpace | TooManyRequests)
 }

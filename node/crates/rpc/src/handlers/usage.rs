@@ -1,12 +1,14 @@
 //! The Usage service, which etcd does not have, and its metrics.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use api::Code;
 use metrics::{Computed, Registry, Series};
+use server::Member;
 use server::member::access::Credentials;
-use usage::{Rate, Report, Request};
+use usage::{PrefixStage, Rate, Report, Request};
 
 use crate::call::context::Context;
 use crate::shared::Shared;
@@ -26,7 +28,7 @@ pub(crate) async fn report(
         let text = "quorate: this member runs with --usage=false; remove the flag to see its usage";
         return Err(Status::new(Code::FailedPrecondition, text));
     }
-    let mut report = Report::default();
+    let mut report = Report { stages: stages(&context.member), ..Report::default() };
     if request.wants_space {
         let wait = Duration::from_millis(request.wait_ms.into());
         context.shared.scans.report(&context.member, wait, &mut report).await?;
@@ -90,6 +92,41 @@ pub(crate) fn declare_metrics(shared: &Shared, registry: &mut Registry) {
         .register(registry);
 }
 
+/// Declares the metric for alerts about limits. It also names custom resource types, which are the
+/// usual cause, but only while one fills the database.
+pub(crate) fn declare_stages(member: &Weak<Member>, registry: &mut Registry) {
+    Computed::via(member, |member| (stages(&member), is_of_kubernetes(&member)))
+        .gauges(
+            "quorate_prefix_stage",
+            "1 for a prefix that is filling the database, limited, or over its budget; only resource types of Kubernetes are named.",
+            ["prefix", "stage"],
+            |(stages, is_of_kubernetes), series| {
+                let mut shown = BTreeSet::new();
+                for PrefixStage { prefix, stage } in stages {
+                    let is_public = *is_of_kubernetes && usage::prefix::is_resource_type(prefix);
+                    let prefix = if is_public { prefix.as_str() } else { usage::OTHER };
+                    if shown.insert((prefix, stage)) {
+                        series.add([&prefix, stage], 1);
+                    }
+                }
+            },
+        )
+        .register(registry);
+}
+
+/// Other programs have keys below `/registry/` too.
+fn is_of_kubernetes(member: &Member) -> bool {
+    member.state.get().mvcc.contains(b"/registry/namespaces/kube-system")
+}
+
+fn stages(member: &Member) -> Vec<PrefixStage> {
+    let mut stages = Vec::new();
+    for (prefix, stage) in member.prefix_stages() {
+        stages.push(PrefixStage { prefix: readable::escape(&prefix), stage: stage.name().into() });
+    }
+    stages
+}
+
 fn per_minute(rate: &Rate) -> (&str, u64) {
     (&rate.name, (rate.requests_per_second * 60.0).round() as u64)
 }
@@ -99,7 +136,7 @@ fn by_prefix<'a>(rows: impl Iterator<Item = (&'a str, u64)>, series: &mut Series
     let mut named = 0;
     let mut rest = 0;
     for (name, amount) in rows {
-        if named < LABELS_MAX && usage::is_kubernetes(name) {
+        if named < LABELS_MAX && usage::prefix::is_kubernetes(name) {
             named += 1;
             series.add([&name], amount);
         } else {

@@ -16,6 +16,7 @@ mod reclaim;
 mod repair;
 mod scrub;
 mod signs;
+mod space;
 mod versions;
 
 use std::sync::Arc;
@@ -64,6 +65,7 @@ pub(crate) fn start(
     spawn(member, versions::decide(m(), c()));
     spawn(member, versions::end_downgrades(m(), c()));
     spawn(member, raise_no_space(m(), c(), no_space));
+    spawn(member, space::run(m(), c()));
     spawn(member, sync_watchers(m()));
     spawn(member, report_v2_keys(m()));
     spawn(member, corrupt::check_periodically(m(), c()));
@@ -78,6 +80,9 @@ pub(crate) fn start(
         spawn(member, compact(m(), c(), mode));
     } else if let Some(quota) = member.quota.bytes() {
         spawn(member, forecast::run(m(), quota));
+    }
+    if !member.config.storage.prefix_budgets.is_empty() {
+        spawn(member, space::scan_budgets(m()));
     }
     if member.config.storage.auto_defrag {
         spawn(member, reclaim::run(m()));

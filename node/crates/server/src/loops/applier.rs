@@ -51,6 +51,7 @@ use crate::state::CurrentState;
 use crate::state::health::HealthState;
 use crate::state::peer_diagnostics::PeerDiagnostics;
 use crate::state::progress::RaftProgress;
+use crate::state::space::Space;
 
 /// After this number of entries the applied index and the responses are published, also within a
 /// batch. After a restart one batch may contain the whole log, and raft must see that entries are
@@ -65,6 +66,10 @@ const COMPACTION_POLL: Duration = Duration::from_millis(1);
 
 /// The wait of an applier that has no step to do: only a job can give it one.
 const NOTHING_TO_DO: Duration = Duration::from_secs(3600);
+
+/// The types of requests whose commit to the database may be deferred.
+const KEYS_AND_LEASES: [&str; 7] =
+    ["Put", "Txn", "DeleteRange", "LeaseGrant", "LeaseRevoke", "LeaseCheckpoint", "Authenticate"];
 
 /// Whether the applier continues.
 enum Flow {
@@ -83,6 +88,7 @@ pub(crate) struct ApplierLoop {
     pub lifecycle: Arc<Lifecycle>,
     pub(crate) peer_diagnostics: Arc<PeerDiagnostics>,
     pub(crate) health: Arc<HealthState>,
+    pub(crate) space: Arc<Space>,
     pub stats: Arc<Stats>,
     /// For the expiry of leases.
     pub clock: Arc<dyn Clock>,
@@ -261,6 +267,10 @@ impl ApplierLoop {
                 self.v2_keys.apply_entry(entry);
                 self.lifecycle.set_has_v2_keys(!self.v2_keys.is_empty());
             }
+            // The checks before a start, and tools, read members, users and alarms from the database.
+            if !KEYS_AND_LEASES.contains(&outcome.request_type) {
+                self.snapshots.committer.hurry(entry.index);
+            }
             self.follow(outcome);
         }
         Ok(Flow::Continue)
@@ -342,6 +352,8 @@ impl ApplierLoop {
     }
 
     fn publish(&mut self) {
+        // Before the replies, after which the clients write again.
+        self.space.judge(&self.applier, || self.clock.now());
         self.publisher.publish(self.applier.applied().index);
         if let Some(index) = self.passed_over {
             self.publisher.publish_passed_over(index);

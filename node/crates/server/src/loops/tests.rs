@@ -276,6 +276,7 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
     let wal_dir = config.storage.wal_dir();
     let hold = Arc::new(LogHold::new(shared.progress.clone(), Arc::default(), wal_dir));
     ApplierLoop {
+        space: Arc::new(crate::state::space::Space::new(&config.storage)),
         health: Arc::default(),
         audit: None,
         replacements: Arc::new(Replacements {

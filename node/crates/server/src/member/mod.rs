@@ -1,6 +1,7 @@
 //! A running member, and the operations that clients and peers request from it.
 
 pub mod access;
+mod admission;
 mod changes;
 mod defragment;
 pub(crate) mod downgrade;
@@ -17,7 +18,7 @@ mod timeout_reason;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
@@ -37,6 +38,7 @@ use crate::loops::raft_client::{RaftClient, RaftClients, Reply};
 use crate::loops::raft_inbox::RaftInbox;
 use crate::loops::wal_writer::WalMetrics;
 use crate::member::access::{PasswordHashing, VerifiedTokens};
+use crate::member::admission::{Admission, Turns};
 use crate::metrics::stats::Stats;
 use crate::peers::Peers;
 use crate::reconfig_check::ReconfigChecker;
@@ -44,6 +46,7 @@ use crate::state::CurrentState;
 use crate::state::health::HealthState;
 use crate::state::peer_diagnostics::PeerDiagnostics;
 use crate::state::progress::RaftProgress;
+use crate::state::space::Space;
 
 /// How long [`Member::wait_applied`] waits.
 const WAIT_APPLIED_MAX: Duration = Duration::from_secs(1);
@@ -70,6 +73,12 @@ pub struct Member {
     pub(crate) wal_metrics: Arc<WalMetrics>,
     pub(crate) disks: Arc<Disks>,
     pub quota: Quota,
+    pub(crate) space: Arc<Space>,
+    pub(crate) turns: Turns,
+    /// The origin of the times in `turns`, which go on while [`Member::clock`] stands still.
+    pub(crate) started: Instant,
+    /// Whether this member has raised its NOSPACE alarm for a full database.
+    pub(crate) was_full: AtomicBool,
     pub(crate) index_cache: IndexCache,
     pub(crate) password_hashing: PasswordHashing,
     pub(crate) verified_tokens: VerifiedTokens,
@@ -129,18 +138,27 @@ impl Member {
         }
     }
 
-    /// Sends a client's request through raft. It is rejected if the applier is too far behind.
+    /// Sends a client's request through raft, when it has its turn. It is rejected if the applier is
+    /// too far behind, or its prefix is limited.
     pub fn propose(
         &self,
         raft_client: &RaftClient,
         request: pb::InternalRaftRequest,
     ) -> impl Future<Output = Reply> {
-        let admitted = self.admit(&request);
+        let admission = self.admit(&request).map(|()| self.begin_admission(&request));
         let request_type = apply::request_type(&request);
         let reply = raft_client.propose(request, self.config.requests.max_request_bytes);
         async move {
-            admitted?;
-            self.timed(request_type, reply).await
+            let turn = match admission? {
+                Admission::Granted(turn) => turn,
+                // Boxed, so that the tasks of other writes stay small.
+                Admission::Pending(write) => Some(Box::pin(self.admit_write(write)).await?),
+            };
+            let reply = self.timed(request_type, reply).await;
+            if let Some(turn) = turn {
+                self.end_turn(&turn, was_applied(&reply));
+            }
+            reply
         }
     }
 
@@ -211,11 +229,24 @@ impl Member {
         Err(api::Error::NoSpace)
     }
 
+    /// Whether the database takes at most this part of the quota, by the measure of the alarm.
+    pub(crate) fn fits_percent(&self, percent: u64) -> bool {
+        let free_bytes = self.quota.bytes().unwrap_or(0) / 100 * (100 - percent);
+        self.quota.allows(&self.state.get().backend, free_bytes)
+    }
+
+    /// Records whether the database is full, when this member raises NOSPACE or starts with it.
+    pub(crate) fn note_if_full(&self) {
+        const FULL_PERCENT: u64 = 90;
+        self.was_full.fetch_or(!self.fits_percent(FULL_PERCENT), Ordering::Relaxed);
+    }
+
     /// Raises the NOSPACE alarm for this member. Returns false if it has halted instead.
     pub(crate) async fn activate_no_space(&self, raft_client: &RaftClient) -> bool {
         if self.halts_instead_of_alarm().await {
             return false;
         }
+        self.note_if_full();
         let alarm = pb::AlarmRequest {
             member_id: self.id.0,
             action: pb::alarm_request::AlarmAction::Activate as i32,

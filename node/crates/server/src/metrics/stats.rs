@@ -127,6 +127,8 @@ pub struct Stats {
     pub(crate) heartbeat_send_failures: IntCounter,
     pub(crate) slow_apply: IntCounter,
     pub(crate) history_full_seconds: IntGauge,
+    pub(crate) writes_limited: IntCounter,
+    pub(crate) writes_shed: IntCounter,
     health_success: IntCounter,
     health_failures: IntCounter,
     last_checks: IntGaugeVec,
@@ -192,6 +194,14 @@ impl Default for Stats {
             history_full_seconds: registry.gauge(
                 "quorate_history_full_seconds",
                 "Estimated time until old revisions that nothing compacts fill the quota; 0 if that is not expected soon.",
+            ),
+            writes_limited: registry.counter(
+                "quorate_writes_limited_total",
+                "Writes that were refused because their prefix is limited or over its budget.",
+            ),
+            writes_shed: registry.counter(
+                "quorate_writes_shed_total",
+                "Writes that were refused with `too many requests` while they waited for their turn.",
             ),
             health_success: registry.counter(
                 "etcd_server_health_success",

@@ -9,6 +9,7 @@ pub(crate) mod peer_diagnostics;
 pub(crate) mod progress;
 pub(crate) mod returning_watches;
 pub(crate) mod running_clock;
+pub(crate) mod space;
 
 use std::sync::Arc;
 

@@ -115,7 +115,8 @@ mod tests {
         (
             "options",
             "audit autoCompaction autoDefrag electionTimeout extraArgs heartbeatInterval logFormat \
-            logLevel maxRequestBytes maxTxnOps quotaBackendBytes snapshotCount watchProgressNotifyInterval",
+            logLevel maxRequestBytes maxTxnOps prefixBudgets quotaBackendBytes snapshotCount \
+            watchProgressNotifyInterval",
         ),
         ("peerService", "annotations labels"),
         ("placement", "spread"),

@@ -42,6 +42,7 @@ fn registry(member: &Weak<Member>, shared: &Shared, optional: &Optional) -> Regi
     registry.include(&shared.own_metrics);
     shared.call_metrics.declare_metrics(&methods, &mut registry);
     spans::declare_metrics(&mut registry);
+    usage::declare_stages(member, &mut registry);
     if optional.has_usage {
         usage::declare_metrics(shared, &mut registry);
     }
