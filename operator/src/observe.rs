@@ -22,6 +22,7 @@ pub(crate) mod objects;
 pub(crate) mod pod_facts;
 pub(crate) mod pod_warnings;
 pub(crate) mod poll;
+pub(crate) mod velero;
 mod volume_facts;
 pub(crate) mod volume_nodes;
 

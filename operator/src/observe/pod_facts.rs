@@ -5,6 +5,7 @@ use kube::ResourceExt as _;
 use planner::{Pending, PodFacts, PodPhase, Start, Version};
 
 use super::pod_warnings;
+use super::velero::{FileRestore, file_restore};
 use crate::clock::ms;
 
 /// The node of a Pod that still exists this long after its grace period does not report: a working
@@ -145,6 +146,11 @@ pub(crate) fn pod_phase(pod: &Pod, now_ms: u64) -> PodPhase {
     };
     if matches!(status.phase.as_deref(), Some("Failed" | "Succeeded")) {
         return PodPhase::Ended;
+    }
+    match file_restore(pod) {
+        Some(FileRestore::Unfinished) => return PodPhase::Pending(Pending::Restoring),
+        Some(FileRestore::WaitsAgain) => return PodPhase::Ended,
+        None => {}
     }
     // The failure of a sidecar is no evidence against a member that runs, or against its data.
     let runs = statuses(pod).any(|container| {

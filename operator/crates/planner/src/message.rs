@@ -92,6 +92,14 @@ impl WaitingOn {
                      {node} is not ready and is lost for good, run `kubectl delete node {node}`"
                 )
             }),
+            WaitingOn::PodTerminating { member, node_silent: false } => {
+                let kind = observed.recorded.operation.as_ref().map(|operation| &operation.kind);
+                let has_begun = observed.recorded.cluster_id.is_some()
+                    && matches!(kind, Some(OperationKind::Bootstrap { .. }));
+                has_begun.then(|| {
+                    format!("{member} restarts once, without the settings for the first start")
+                })
+            }
             WaitingOn::OthersMayDecide { members, .. } => others_may_decide(members, observed),
             WaitingOn::ExistingData(data) => Some(data.message(&observed.desired.cluster)),
             WaitingOn::UnknownMember { id, name, .. } if observed.has_lost_migration => {
@@ -274,7 +282,9 @@ fn starting(object: &MemberObject, observed: &Observed) -> Option<String> {
     let for_ms = failing_ms(object, observed)?;
     let silent = matches!(object.probe, Probe::Silent { .. });
     match pod.phase {
-        PodPhase::Pending(pending @ (Pending::Starting | Pending::Preparing { .. })) => {
+        PodPhase::Pending(
+            pending @ (Pending::Starting | Pending::Preparing { .. } | Pending::Restoring),
+        ) => {
             let why = match (&pod.problem, pending) {
                 (Some(problem), _) => format!(": {problem}"),
                 (None, _) if for_ms < LONG_MS => return None,

@@ -308,6 +308,8 @@ pub enum Pending {
     Starting,
     /// It is scheduled, and its node has not set up its volume and network yet.
     Preparing { since_ms: u64 },
+    /// Velero is to restore the files of its volume, which it does only through this Pod.
+    Restoring,
     /// No node accepts it.
     Unschedulable,
     /// Its image cannot be pulled, or its name is invalid.

@@ -468,6 +468,12 @@ impl<'a> Planner<'a> {
         let Some(pod) = pod(object).filter(|pod| pod.phase != PodPhase::Terminating) else {
             return Next::Idle;
         };
+        // The next Pod would start the member on a part of its files.
+        if pod.phase == PodPhase::Pending(crate::Pending::Restoring)
+            && !matches!(why, Why::Removed | Why::Abandoned | Why::ClusterDeleted)
+        {
+            return self.wait_for(object);
+        }
         let keeps_quorum = match why {
             Why::Outdated
             | Why::Requested

@@ -414,6 +414,7 @@ impl Display for Pending {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         f.write_str(match self {
             Pending::Starting => "its pod is not running yet",
+            Pending::Restoring => "Velero has not restored the files of its volume yet",
             Pending::Preparing { .. } => "its node has not set up its volume and network",
             Pending::Unschedulable => "its pod cannot be scheduled",
             Pending::Image => "its image cannot be pulled",

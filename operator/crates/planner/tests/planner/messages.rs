@@ -26,6 +26,37 @@ fn starting() -> WaitingOn {
 }
 
 #[test]
+fn an_outdated_pod_is_kept_while_velero_restores_its_files() {
+    let deletes = |pending| {
+        let mut observed = silent(PodPhase::Pending(pending), None);
+        if let Pod::Present(pod) = &mut observed.members[2].pod {
+            pod.revision = "earlier".to_owned();
+        }
+        let kind = OperationKind::RollMember { member: name(2) };
+        let started_ms = observed.now_ms;
+        let deadline_ms = started_ms + MINUTE;
+        observed.recorded.operation = Some(Operation { id: 1, kind, started_ms, deadline_ms });
+        let policy = World::healthy(3).policy;
+        matches!(plan(&observed, &policy).action, Some(Action::DeletePod { .. }))
+    };
+    assert!(deletes(Pending::Starting));
+    assert!(!deletes(Pending::Restoring));
+}
+
+#[test]
+fn the_restart_that_ends_a_bootstrap_has_its_reason() {
+    let mut observed = World::healthy(1).observe();
+    let waiting = WaitingOn::PodTerminating { member: name(0), node_silent: false };
+    assert_eq!(waiting.message(&observed), "the pod of x-0 is being deleted");
+    let kind = OperationKind::Bootstrap { member: name(0) };
+    observed.recorded.operation = Some(Operation { id: 1, kind, started_ms: 0, deadline_ms: 0 });
+    assert_eq!(
+        waiting.message(&observed),
+        "x-0 restarts once, without the settings for the first start"
+    );
+}
+
+#[test]
 fn a_member_that_does_not_start_shows_the_reason() {
     let message_of = |phase, problem| starting().message(&silent(phase, problem));
     let pending = PodPhase::Pending(Pending::Starting);

@@ -1285,7 +1285,9 @@ impl World {
                 Pending::Volume => Phase::Stuck(3),
                 Pending::Config => Phase::Stuck(4),
                 Pending::VolumeNode => Phase::Stuck(5),
-                Pending::Starting | Pending::Preparing { .. } => Phase::Crashing,
+                Pending::Starting | Pending::Preparing { .. } | Pending::Restoring => {
+                    Phase::Crashing
+                }
             };
         }
         match disk.phase {
