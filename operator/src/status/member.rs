@@ -13,7 +13,7 @@ use super::waiting::in_namespace;
 use crate::clock::{ms, time};
 use crate::cluster::memory::Memory;
 use crate::cluster::reconciliation::Reconciliation;
-use crate::cluster::responses::peer_url;
+use crate::cluster::responses::{cluster_id, member_id, peer_url};
 
 pub(crate) fn member_status(
     current: &Reconciliation,
@@ -35,6 +35,12 @@ pub(crate) fn member_status(
     new.peer_url = Some(peer_url(template, &objects.cluster, member, member_list));
     if let Some(id) = joined {
         new.member_id = Some(id.0.into());
+    } else if new.member_id.is_none() {
+        // A recovery needs the ID, and an adopted member without a quorum is in no member list.
+        let recorded = observed.recorded.cluster_id.map(|id| id.0);
+        let response = current.responses.by_member.get(&name);
+        let own = response.filter(|response| Some(cluster_id(response)) == recorded);
+        new.member_id = own.map(|response| member_id(response).into());
     }
     if let Some(summary) = summary {
         new.role = role(summary, known, member.status.as_ref().map(|old| old.role));
