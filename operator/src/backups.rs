@@ -14,6 +14,7 @@
 mod backup;
 mod check;
 mod findings;
+mod placement;
 mod plan;
 mod record;
 pub(crate) mod restore;

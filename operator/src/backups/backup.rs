@@ -101,7 +101,7 @@ pub(super) async fn reconcile(
     };
     status.phase = match state.reason {
         Reason::BackupPending => BackupPhase::Pending,
-        Reason::BackupRunning => BackupPhase::Running,
+        Reason::BackupRunning | Reason::StoreNodeCordoned => BackupPhase::Running,
         Reason::BackupCompleted => BackupPhase::Completed,
         _ => BackupPhase::Failed,
     };
@@ -176,7 +176,12 @@ async fn follow(
         (Some(Ok(manifest)), ..) => completed(backup, &manifest, status),
         // A Pod that has received its snapshot does not need the cluster.
         (None, Some(pod), cluster) if cluster.is_some() || backup_pods::is_running(pod) => {
-            running(task::describe(shared, pod).await.message)
+            let progress = task::describe(shared, pod).await;
+            if progress.is_cordoned {
+                State::new(Reason::StoreNodeCordoned, progress.message)
+            } else {
+                running(progress.message)
+            }
         }
         (result, _, None) => failed(without_cluster(name, result.and_then(Result::err))),
         (Some(Err(error)), Some(pod), _) if !is_evicted(pod) => failed(error),

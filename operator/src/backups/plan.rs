@@ -380,6 +380,10 @@ impl<'a> Observed<'a> {
 
     /// The most serious problem, if there is one.
     fn state(&self, cron: &Cron, last_success: Option<&QuorateBackup>) -> State {
+        // First, because it is the cause of the failures that follow.
+        if let Some(message) = self.cordon() {
+            return State::new(Reason::StoreNodeCordoned, message);
+        }
         if let Some(failed) = self.failed() {
             return State::new(Reason::BackupFailed, about(failed));
         }
@@ -425,6 +429,13 @@ impl<'a> Observed<'a> {
             Some(backup) => State::new(Reason::BackupCompleted, about(backup)),
             None => State::new(Reason::BackupPending, active),
         }
+    }
+
+    /// The message of the archiver or of the running backup, if it waits for a cordoned node.
+    fn cordon(&self) -> Option<String> {
+        let archiver = self.archiver.filter(|archiver| archiver.is_cordoned);
+        let backup = self.active().filter(|backup| backup.waits_for_cordoned_node());
+        archiver.map(|archiver| archiver.message.clone()).or(backup.map(about))
     }
 
     fn archive_problem(&self, archiver: &Progress) -> Option<State> {

@@ -8,21 +8,36 @@ use kube::api::{DeleteParams, Preconditions};
 use manifests::Settings;
 use manifests::backup::Task;
 
+use super::placement::without_node;
 use super::shared::{Backups, Kind};
-use crate::kubernetes::ownership::controller;
+use crate::kubernetes::ownership::{controller, is_ownerless};
 use crate::kubernetes::pod_user::settings_in;
 use crate::kubernetes::requests::{answer, posting};
 use crate::observe::backup_pods::{Progress, is_running, progress};
 use crate::observe::pod_warnings;
+use crate::observe::velero::{FileRestore, file_restore};
 
 /// The Pod of a task, unless it has another owner.
+///
+/// A restore of the namespace, or a deletion with `--cascade=orphan`, leaves such a Pod without an
+/// owner. It would keep the name from its successor, so this deletes it.
 pub(super) async fn own_pod(
     shared: &Backups,
     owner: &impl Kind,
     task: Task,
 ) -> kube::Result<Option<Pod>> {
     let pod = shared.api::<Pod>(owner).get_opt(&task.pod_name(owner)).await?;
+    if let Some(pod) = pod.as_ref().filter(|pod| is_left_over(pod)) {
+        tracing::info!(pod = pod.name_any(), "deleting a Pod of quorate-backup that has no owner");
+        delete_pod(shared, owner, pod).await?;
+    }
     Ok(pod.filter(|pod| controller(pod).map(|owner| &owner.uid) == owner.meta().uid.as_ref()))
+}
+
+fn is_left_over(pod: &Pod) -> bool {
+    is_ownerless(pod)
+        && manifests::backup::is_task_pod(pod)
+        && file_restore(pod) != Some(FileRestore::Unfinished)
 }
 
 pub(super) async fn create_pod(
@@ -50,6 +65,9 @@ pub(super) async fn describe(shared: &Backups, pod: &Pod) -> Progress {
     if is_running(pod) {
         let progress = progress(pod).await.inspect(|_| shared.silences.end(pod));
         return progress.unwrap_or_else(|| shared.silences.extend(pod, Instant::now()).into());
+    }
+    if let Some(progress) = without_node(pod) {
+        return progress;
     }
     let warning = pod_warnings::warning(&shared.context.client, pod).await;
     match pod_warnings::problem(pod, warning.as_ref()) {

@@ -30,6 +30,9 @@ pub(crate) struct Progress {
     pub(crate) history: u32,
     /// When the archiver last found a change of users, roles or auth.
     pub(crate) auth_change_time: Option<Time>,
+    /// The Pod does not run, because the node for the volume of its store is cordoned.
+    #[serde(skip)]
+    pub(crate) is_cordoned: bool,
 }
 
 /// The archiver's last check of the snapshots in its directory.

@@ -255,6 +255,11 @@ impl QuorateBackup {
         self.ready().map_or("waiting for the operator", |ready| &ready.message)
     }
 
+    /// Whether its Pod waits for the cordoned node of the store's volume.
+    pub fn waits_for_cordoned_node(&self) -> bool {
+        self.ready().is_some_and(|ready| ready.reason == crate::Reason::StoreNodeCordoned.as_str())
+    }
+
     /// Whether its schedule has found that the store lacks the snapshot.
     pub fn is_lost(&self) -> bool {
         self.ready().is_some_and(|ready| ready.reason == crate::Reason::SnapshotLost.as_str())

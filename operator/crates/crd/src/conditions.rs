@@ -285,6 +285,8 @@ names! {
         BackupFailed,
         /// No backup was completed within the timeout after it was due.
         BackupOverdue,
+        /// The store is a volume, and the node on which the Pods can use it is cordoned.
+        StoreNodeCordoned,
         /// The archive of revisions lags, or its Pod does not respond.
         ArchiveBehind,
         /// Revisions are missing in the archive, and there is no later snapshot yet.

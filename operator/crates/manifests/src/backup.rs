@@ -22,6 +22,7 @@ use kube::{Resource, ResourceExt as _};
 use sha2::{Digest as _, Sha256};
 
 pub use self::check::{CHECKED_MAX, check_pod, checked_keys};
+pub use self::store::store_claim;
 use crate::image::{image_of_backup, pull_policy};
 use crate::names::{MANAGED_BY, METRICS_PORT, REVISION_LABEL, TLS_PATH, operator_secret_name};
 use crate::pod::{SAFE_TO_EVICT, of_user, resources, secret_volume, some};
@@ -33,7 +34,9 @@ pub const PROGRAM: &str = "quorate-backup";
 /// The port on which the program serves its progress.
 pub const PROGRESS_PORT: i32 = METRICS_PORT;
 /// Label on these Pods: the name of the cluster.
-pub(crate) const BACKUP_OF_LABEL: &str = "quorate.dev/backup-of";
+pub const BACKUP_OF_LABEL: &str = "quorate.dev/backup-of";
+/// Velero leaves out the objects with this label.
+const VELERO_EXCLUDE_LABEL: &str = "velero.io/exclude-from-backup";
 
 const SCRATCH_PATH: &str = "/var/tmp/quorate";
 const PASSWORD_PATH: &str = "/etc/quorate/root";
@@ -180,6 +183,13 @@ pub fn archive_pod(
         .insert(REVISION_LABEL.to_owned(), archive_revision(schedule, source, cluster, tls));
     pod.annotations_mut().entry(SAFE_TO_EVICT.to_owned()).or_insert(true.to_string());
     pod
+}
+
+/// Whether the operator has created this Pod for a [`Task`].
+pub fn is_task_pod(pod: &Pod) -> bool {
+    let labels = pod.labels();
+    labels.contains_key(BACKUP_OF_LABEL)
+        && labels.get("app.kubernetes.io/managed-by").is_some_and(|by| by == MANAGED_BY)
 }
 
 /// A hash that changes if the archiver has to be replaced. It does not cover the members, because
@@ -385,6 +395,12 @@ impl Command {
         let pull_secrets = source.image.pull_secrets.iter();
         let pull_secrets =
             pull_secrets.map(|secret| LocalObjectReference { name: secret.name.clone() });
+        // A restored Pod would write to the store before anybody can suspend its schedule, and the
+        // scratch volume has the database unencrypted. But Velero copies the files of a volume only
+        // through a Pod, and the archiver is the one that keeps the store's volume mounted.
+        if task != Task::Archive || self.volumes.iter().all(|volume| volume.name != store::VOLUME) {
+            self.labels.insert(VELERO_EXCLUDE_LABEL.to_owned(), true.to_string());
+        }
         let restart_policy = if task == Task::Archive { "Always" } else { "Never" };
         Pod {
             metadata: ObjectMeta {

@@ -69,6 +69,11 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
         let backup: QuorateBackup = kubectl.get(&[BACKUPS, name])?;
         let message = backup.message();
         ensure!(backup.phase() != BackupPhase::Failed, "{name} has failed: {message}");
+        ensure!(
+            !backup.waits_for_cordoned_node(),
+            "{message}\n{name} starts when a node accepts its Pod, or fails after {}",
+            backup.spec.timeout.0
+        );
         Ok(match backup.snapshot() {
             Some(snapshot) => ControlFlow::Break(format!("{message}: {}", snapshot.uri)),
             None => ControlFlow::Continue(message.to_owned()),

@@ -1,10 +1,12 @@
 //! The flags, Secrets, volumes and labels with which `quorate-backup` reaches a store.
 
 use crd::{AzureContainer, Bucket, GcsBucket, Store};
-use k8s_openapi::api::core::v1::{EnvVar, PersistentVolumeClaimVolumeSource, Volume};
+use k8s_openapi::api::core::v1::{EnvVar, PersistentVolumeClaimVolumeSource, Pod, Volume};
 
 use super::{Command, secret_variable};
 
+/// The name in a Pod of a store that is a volume claim.
+pub(super) const VOLUME: &str = "store";
 const STORE_PATH: &str = "/var/backups/quorate";
 const STORE_CA_PATH: &str = "/etc/quorate/store";
 const CREDENTIALS_PATH: &str = "/etc/quorate/credentials";
@@ -12,6 +14,13 @@ const ENCRYPTION_PATH: &str = "/etc/quorate/encryption";
 
 /// The webhook of AKS gives a workload identity only to Pods with this label.
 const AZURE_IDENTITY_LABEL: &str = "azure.workload.identity/use";
+
+/// The volume claim that is the store of a Pod.
+pub fn store_claim(pod: &Pod) -> Option<&str> {
+    let mut volumes = pod.spec.as_ref()?.volumes.iter().flatten();
+    let volume = volumes.find(|volume| volume.name == VOLUME)?;
+    Some(&volume.persistent_volume_claim.as_ref()?.claim_name)
+}
 
 impl Command {
     pub(super) fn use_store(&mut self, store: &Store, read_only: bool) {
@@ -21,7 +30,7 @@ impl Command {
         }
         if let Some(volume) = &store.volume {
             let volume = Volume {
-                name: "store".to_owned(),
+                name: VOLUME.to_owned(),
                 persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
                     claim_name: volume.claim_name.clone(),
                     read_only: None,
