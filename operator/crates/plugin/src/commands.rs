@@ -51,6 +51,8 @@ pub(crate) enum Command {
     Migrate(crate::migrate::Flags),
     /// List the volume claims that deleted clusters and removed members have left
     Claims(crate::claims::Flags),
+    /// Write objects, events, logs and metrics to one archive for support, without secrets or stored data
+    Report(crate::report::Flags),
     /// Print a completion script for `kubectl-quorate`; kubectl itself completes `kubectl quorate`
     Completion { shell: Shell },
 }

@@ -89,7 +89,7 @@ fn complete(current: &str, before: &[String]) -> (Vec<String>, u8) {
         ("completion", []) => ["bash", "zsh", "fish"].map(str::to_owned).to_vec(),
         (
             "status" | "explain" | "console" | "audit" | "promote" | "recover" | "backup"
-            | "claims" | "restart" | "stop" | "start" | "move-leader" | "approve",
+            | "claims" | "restart" | "stop" | "start" | "move-leader" | "approve" | "report",
             [],
         ) => clusters(&kubectl),
         ("restart" | "stop" | "start" | "move-leader", [cluster]) => {
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn commands_and_flags_are_completed() {
         assert_eq!(at(&["st"]), ["status", "stop", "start"]);
-        assert_eq!(at(&["-n", "shop", "re"]), ["restart", "recover", "restore"]);
+        assert_eq!(at(&["-n", "shop", "re"]), ["restart", "recover", "restore", "report"]);
         assert_eq!(at(&["completion", ""]), ["bash", "zsh", "fish"]);
         assert_eq!(at(&["recover", "orders", "--ot"]), ["--others-are-gone"]);
         assert_eq!(at(&["status", "--na"]), ["--namespace"]);

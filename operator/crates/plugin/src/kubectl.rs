@@ -55,6 +55,11 @@ impl Kubectl {
         Self { flags }
     }
 
+    /// The same kubectl for another namespace.
+    pub(crate) fn in_namespace(&self, namespace: &str) -> Self {
+        Self { flags: [self.flags.as_slice(), &[format!("--namespace={namespace}")]].concat() }
+    }
+
     /// kubectl with these words and no input.
     pub(crate) fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new("kubectl");
@@ -164,15 +169,25 @@ impl Kubectl {
     /// # Errors
     /// The Pod does not run, or kubectl cannot forward to it.
     pub(crate) fn forward(&self, pod: &str, port: i32) -> Result<Forward> {
+        self.forward_within(pod, port, FORWARD_TIMEOUT)
+    }
+
+    /// As [`Kubectl::forward`], with another time for kubectl to open the port.
+    pub(crate) fn forward_within(
+        &self,
+        pod: &str,
+        port: i32,
+        timeout: Duration,
+    ) -> Result<Forward> {
         let pod = format!("pod/{pod}");
         let port = format!(":{port}");
         let command = self.command(&["port-forward", "--address=127.0.0.1", &pod, &port]);
-        Forward::start(command, &pod)
+        Forward::start(command, &pod, timeout)
     }
 }
 
 impl Forward {
-    fn start(mut command: Command, pod: &str) -> Result<Forward> {
+    fn start(mut command: Command, pod: &str, timeout: Duration) -> Result<Forward> {
         let mut child =
             command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().context(CANNOT_RUN)?;
         let Some(stdout) = child.stdout.take() else {
@@ -188,7 +203,7 @@ impl Forward {
             }
         });
         let mut forward = Forward { child, endpoint: String::new() };
-        match receiver.recv_timeout(FORWARD_TIMEOUT) {
+        match receiver.recv_timeout(timeout) {
             Ok(line) => {
                 let endpoint = endpoint_in(&line).with_context(|| {
                     format!(
@@ -199,9 +214,7 @@ impl Forward {
                 Ok(forward)
             }
             Err(mpsc::RecvTimeoutError::Timeout) => {
-                bail!(
-                    "`kubectl port-forward {pod}` opened no local port within {FORWARD_TIMEOUT:?}"
-                )
+                bail!("`kubectl port-forward {pod}` opened no local port within {timeout:?}")
             }
             Err(mpsc::RecvTimeoutError::Disconnected) => {
                 let stderr = errors.join().unwrap_or_default();
@@ -377,7 +390,7 @@ mod tests {
                       seq 100000; seq 100000 >&2";
         let mut command = Command::new("sh");
         command.args(["-c", script]).stdin(Stdio::piped());
-        let mut forward = Forward::start(command, "pod/a").unwrap();
+        let mut forward = Forward::start(command, "pod/a", FORWARD_TIMEOUT).unwrap();
         std::io::Write::write_all(forward.child.stdin.as_mut().unwrap(), b"\n").unwrap();
         assert!(forward.child.wait().unwrap().success());
     }

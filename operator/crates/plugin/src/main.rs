@@ -12,6 +12,7 @@
 //!                 restore ──▶ kubectl create        QuorateCluster with bootstrap.restoreFrom
 //!                 migrate ──▶ kubectl get, patch    spec.migration, and its status
 //!                 claims  ──▶ kubectl get           PersistentVolumeClaim
+//!                 report  ──▶ kubectl get, logs     an archive for support, with exec and port-forward
 //! ```
 //!
 //! It runs kubectl to reach the API server, so that all of kubectl's ways to authenticate work, and errors are
@@ -37,6 +38,7 @@ mod outdated;
 mod promote;
 mod query;
 mod recover;
+mod report;
 mod restore;
 mod status;
 mod steer;
@@ -98,6 +100,7 @@ fn run(arguments: &[String]) -> Result<()> {
         Some(Command::Restore(flags)) => restore::command(&flags),
         Some(Command::Migrate(flags)) => migrate::command(&flags),
         Some(Command::Claims(flags)) => claims::command(&flags),
+        Some(Command::Report(flags)) => report::command(&flags),
         Some(Command::Completion { shell }) => complete::script(shell),
         None => print(&Plugin::command().render_help().to_string()),
     }

@@ -13,7 +13,7 @@ use crate::kubectl::{Cluster, Kubectl, Member};
 use crate::print;
 
 /// Default timeout for one member.
-const TIMEOUT_MS: u64 = 2000;
+pub(crate) const TIMEOUT_MS: u64 = 2000;
 
 /// The time for `kubectl exec` to reach a Pod. It waits without end on a node that hangs.
 pub(crate) const EXEC_TIMEOUT: Duration = Duration::from_secs(20);
@@ -57,17 +57,8 @@ fn run_in_pod(
     let pod_timeout = EXEC_TIMEOUT + Duration::from_millis(timeout_ms) * ROUNDS_MAX;
     let mut failures = Vec::new();
     for pod in healthiest_first(cluster, members) {
-        let timeout = format!("--timeout={timeout_ms}");
-        let mut words = vec!["exec"];
-        words.extend(login.as_ref().map(|_| "-i"));
-        words.extend([&pod, "-c", manifests::CONTAINER, "--"]);
-        words.extend(["quorate", "explain", &timeout]);
-        // Arguments would appear in the audit log of Kubernetes.
-        words.extend(login.as_ref().map(|_| "--user-from-input"));
-        words.extend(connect.iter().map(String::as_str));
-        if json {
-            words.push("--json");
-        }
+        let words = explain_words(&pod, &connect, login.is_some(), timeout_ms, json);
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
         match kubectl.output_within(&words, login.as_deref(), pod_timeout) {
             Ok(text) => return Ok(text),
             Err(error) => failures.push(format!("  {pod}: {}", format!("{error:#}").trim())),
@@ -82,6 +73,26 @@ fn run_in_pod(
             failures.join("\n")
         }
     ))
+}
+
+/// The arguments of kubectl that run `quorate explain` in a Pod. A login is read from the input,
+/// because arguments would appear in the audit log of Kubernetes.
+pub(crate) fn explain_words(
+    pod: &str,
+    connect: &[String],
+    has_login: bool,
+    timeout_ms: u64,
+    json: bool,
+) -> Vec<String> {
+    let timeout = format!("--timeout={timeout_ms}");
+    let mut words = vec!["exec"];
+    words.extend(has_login.then_some("-i"));
+    words.extend([pod, "-c", manifests::CONTAINER, "--"]);
+    words.extend(["quorate", "explain", &timeout]);
+    words.extend(has_login.then_some("--user-from-input"));
+    words.extend(connect.iter().map(String::as_str));
+    words.extend(json.then_some("--json"));
+    words.into_iter().map(str::to_owned).collect()
 }
 
 /// The flags with which a command in a member's Pod reaches all members.
