@@ -3,6 +3,7 @@
 mod bench;
 pub(crate) mod clouds;
 pub(crate) mod data;
+mod drain;
 mod histories;
 mod kinds;
 mod page;

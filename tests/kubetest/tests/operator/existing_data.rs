@@ -1,7 +1,12 @@
 //! Restored namespaces, deletions that orphan, and claims that were created again: the operator
 //! neither destroys nor hides the data.
 
+mod snapshots;
+mod velero;
+
 use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use serde_json::{Value, json};
 use testkit::eventually;
@@ -138,6 +143,43 @@ fn claims_that_were_created_again_are_accepted() {
     operator.assert_permissions_suffice();
 }
 
+/// Creates the claim `backups`, and the schedule `nightly` that archives to it.
+pub(crate) fn schedule_on_volume(cluster: &Cluster, pod_template: &Value) {
+    let metadata = |name: &str| json!({"name": name, "namespace": cluster.ns.name});
+    let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata("backups"),
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}});
+    let schedule = json!({"apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateBackupSchedule",
+        "metadata": metadata("nightly"),
+        "spec": {"clusterName": cluster.name, "schedule": "0 0 1 7 *", "podTemplate": pod_template,
+            "store": {"volume": {"claimName": "backups"}}, "archive": {"enabled": true, "intervalSeconds": 1}}});
+    create(cluster, &[claim, schedule]);
+}
+
+/// The directory of a claim, once it is bound.
+fn volume_of(cluster: &Cluster, name: &str) -> PathBuf {
+    eventually("a bound claim", STEP, || {
+        let mut claims = cluster.list(CLAIMS).into_iter();
+        let claim = claims.find(|claim| claim["metadata"]["name"] == name).unwrap_or_default();
+        let is_bound = claim["status"]["phase"] == "Bound";
+        let uid = claim["metadata"]["uid"].as_str().filter(|_| is_bound);
+        uid.map(|uid| cluster.world().kubelet.volume(uid)).ok_or_else(|| claim.to_string())
+    })
+}
+
+/// Copies the content of a directory.
+fn copy_files(from: &Path, to: &Path) -> Result<(), String> {
+    fs::create_dir_all(to).expect("the test directory is writable");
+    let mut copy = Command::new("cp");
+    copy.args(["-a", "--sparse=always"]).arg(from.join(".")).arg(to);
+    let output = copy.output().expect("cp can be started");
+    if output.status.success() { Ok(()) } else { Err(crate::plugin::stderr(&output)) }
+}
+
+fn keys(cluster: &Cluster) -> Vec<String> {
+    let keys = cluster.etcdctl().ok(&["get", "", "--prefix", "--keys-only"]);
+    keys.split_whitespace().map(str::to_owned).collect()
+}
+
 /// Returns the cluster's ID.
 fn write_key(cluster: &Cluster, voters: u32) -> Value {
     let id = cluster.until_ready(voters, STEP * 3)["status"]["clusterID"].take();
@@ -208,14 +250,7 @@ fn recreate_claim(cluster: &Cluster, member: &str, edit: impl Fn(&mut Value)) {
     let world = cluster.world();
     let name = format!("data-{member}");
     let is_it = |claim: &Value| claim["metadata"]["name"] == name;
-    let volume = || {
-        eventually("a bound claim", STEP, || {
-            let claim = cluster.list(CLAIMS).into_iter().find(is_it).unwrap_or_default();
-            let is_bound = claim["status"]["phase"] == "Bound";
-            let uid = claim["metadata"]["uid"].as_str().filter(|_| is_bound);
-            uid.map(|uid| world.kubelet.volume(uid)).ok_or_else(|| claim.to_string())
-        })
-    };
+    let volume = || volume_of(cluster, &name);
     let mut claim = export(cluster, CLAIMS).into_iter().find(is_it).expect("the claim exists");
     edit(&mut claim);
     let saved = world.dir().join(format!("{}-{name}", cluster.ns.name));

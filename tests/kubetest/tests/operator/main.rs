@@ -55,6 +55,7 @@ mod pages;
 mod plugin;
 mod prometheus;
 mod released;
+mod report;
 mod shards;
 mod slow_disks;
 mod specs;
