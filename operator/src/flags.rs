@@ -70,8 +70,9 @@ pub struct Flags {
     leader_elect_lease_duration: Option<Duration>,
     /// The leader stops acting this long after its last renewal
     // A standby sees the last renewal within a retry period, and takes the lease after its duration:
-    // at most 24 s after the loss of the leader, which leaves 6 s of the promised 30 to fill the caches.
-    #[arg(long, value_name = "SECONDS", default_value = "12", value_parser = seconds)]
+    // at most 19 s after the loss of the leader. The rest of the promised 30 is for the caches, and for
+    // the polls of a member that was lost with the same node.
+    #[arg(long, value_name = "SECONDS", default_value = "7", value_parser = seconds)]
     pub leader_elect_renew_deadline: Duration,
     /// Time between two attempts to take or renew the lease
     #[arg(long, value_name = "SECONDS", default_value = "2", value_parser = seconds)]
@@ -217,7 +218,7 @@ mod tests {
     #[test]
     fn the_lease_outlasts_the_deadline_by_the_longest_action() {
         let seconds = |words: &[&str]| read(words).expect("valid").lease_duration().as_secs();
-        assert_eq!(seconds(&[]), 22);
+        assert_eq!(seconds(&[]), 17);
         assert_eq!(seconds(&["--leader-elect-renew-deadline=20"]), 30);
         assert_eq!(seconds(&["--leader-elect-lease-duration=60"]), 60);
     }
@@ -227,7 +228,7 @@ mod tests {
         let error = |words: &[&str]| read(words).expect_err("wrong").to_string();
         assert!(error(&["--colour=red"]).contains("'--colour'"));
         assert!(error(&["--concurrency=0"]).contains("'0' for '--concurrency <NUMBER>'"));
-        assert!(error(&["--leader-elect-lease-duration=21"]).contains("at least 10s"));
+        assert!(error(&["--leader-elect-lease-duration=16"]).contains("at least 10s"));
         assert!(error(&["--own-budget=a"]).contains("--own-node"));
         assert!(
             error(&["--namespace=a,b", "--leader-elect-namespace=c"]).contains("its own lease")
@@ -239,6 +240,6 @@ mod tests {
     fn help_names_every_flag_with_its_default() {
         let help = read(&["--help"]).expect_err("a text").to_string();
         assert!(help.contains("--leader-elect-lease-duration <SECONDS>"));
-        assert!(help.contains("[default: 12]"));
+        assert!(help.contains("[default: 7]"));
     }
 }
