@@ -11,8 +11,10 @@ use crate::process::workspace;
 use crate::supervisor::SOCKET;
 
 /// The commands that the supervisor accepts.
-pub(crate) const NAMES: &[&str] =
-    &["kill", "start", "replace", "cut", "heal", "signal", "image", "forward", "guest", "status"];
+pub(crate) const NAMES: &[&str] = &[
+    "kill", "start", "replace", "add", "remove", "cut", "heal", "signal", "image", "forward",
+    "guest", "status",
+];
 
 /// The directory of all clusters, one subdirectory each. `QUORATE_KUBE_DIR` names a single
 /// cluster's directory instead.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::family::{CONTROL, Family, each};
 use crate::network::{Network, Switch};
-use crate::node::Node;
+use crate::node::{NUMBER_MAX, Node, name_of};
 use crate::process::{Process, run, tool, until};
 use crate::relay::Relay;
 
@@ -60,7 +60,6 @@ impl ControlPlane {
     pub(crate) fn start(
         dir: &Path,
         store: &Store,
-        nodes: &[Node],
         switch: &Switch,
         families: &[Family],
     ) -> Result<Self> {
@@ -68,12 +67,12 @@ impl ControlPlane {
         let pki = dir.join("pki");
         let network = Network::new("control", &logs)?;
         switch.attach("control", network.pid(), CONTROL, families)?;
-        for node in nodes {
+        for number in 1..=NUMBER_MAX {
             for family in families {
                 run(network
                     .enter("ip")
-                    .args(["route", "add", &family.pods_of(node.number), "via"])
-                    .arg(family.host(node.number).to_string()))?;
+                    .args(["route", "add", &family.pods_of(number), "via"])
+                    .arg(family.host(number).to_string()))?;
             }
         }
         let primary = families[0];
@@ -83,7 +82,8 @@ impl ControlPlane {
             .arg(format!("https://{server}"))
             .arg(format!("{},127.0.0.1,{}", server.ip(), primary.first_service()))
             .args(
-                nodes.iter().map(|node| format!("{}={}", node.name, primary.host(node.number))),
+                (1..=NUMBER_MAX)
+                    .map(|number| format!("{}={}", name_of(number), primary.host(number))),
             ))?;
         let relay = Relay::start(network.pid(), &server.to_string(), &logs)?;
         let inside = fs::read_to_string(pki.join("admin.kubeconfig"))?;

@@ -30,10 +30,19 @@ pub(crate) const PAUSE: &str = "localhost/quorate-test-pause:1";
 /// within seconds.
 const REPORT_S: u32 = 2;
 
+/// The highest number of a node. Certificates and routes exist for all numbers from the start, and
+/// a number is used once, as a provider uses a name once. Beyond it, `add` fails.
+pub(crate) const NUMBER_MAX: u8 = 16;
+
+/// The name of the node with this number.
+pub(crate) fn name_of(number: u8) -> String {
+    format!("node{number}")
+}
+
 /// A node, running or not.
 #[derive(Debug)]
 pub(crate) struct Node {
-    /// `node1`, `node2` or `node3`.
+    /// `node1`, `node2`, …
     pub name: String,
     pub number: u8,
     folder: PathBuf,
@@ -55,8 +64,6 @@ pub(crate) struct ClusterConfig {
     pub dir: PathBuf,
     /// Control group of the cluster.
     pub group: String,
-    /// Number of nodes.
-    pub nodes: u8,
     /// The primary one first.
     pub families: Vec<Family>,
     /// Image archives for every node.
@@ -76,7 +83,7 @@ impl ClusterConfig {
 impl Node {
     /// A stopped node with an empty disk.
     pub(crate) fn new(number: u8, dir: &Path) -> Self {
-        let name = format!("node{number}");
+        let name = name_of(number);
         let folder = dir.join("nodes").join(&name);
         Self { name, number, folder, up: None }
     }
@@ -137,6 +144,15 @@ impl Node {
         Ok(())
     }
 
+    /// Kills the node if it is up, and deletes its files.
+    pub(crate) fn remove(&mut self) -> Result<()> {
+        if self.is_up() {
+            self.kill()?;
+        }
+        fs::remove_dir_all(&self.folder)
+            .with_context(|| format!("cannot delete {}", self.folder.display()))
+    }
+
     /// Starts the node: namespaces, network link, routes and containerd. [`Node::join`] starts the
     /// kubelet once there is an API server.
     pub(crate) fn start(&mut self, config: &ClusterConfig, switch: &Switch) -> Result<()> {
@@ -155,7 +171,7 @@ impl Node {
             Ok(())
         };
         for family in &config.families {
-            for other in (1..=config.nodes).filter(|other| *other != self.number) {
+            for other in (1..=NUMBER_MAX).filter(|other| *other != self.number) {
                 let gateway = family.host(other).to_string();
                 route(&family.pods_of(other), &["via", &gateway])?;
             }

@@ -6,14 +6,14 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::control_plane::{ControlPlane, Store};
 use crate::family::Family;
 use crate::network::Switch;
-use crate::node::{ClusterConfig, Node};
+use crate::node::{ClusterConfig, NUMBER_MAX, Node};
 use crate::relay::Relay;
 use crate::volumes;
 
@@ -56,6 +56,8 @@ struct Cluster {
     config: ClusterConfig,
     switch: Switch,
     nodes: Vec<Node>,
+    /// The number of the newest node, which may have been removed.
+    last_number: u8,
     control: Option<ControlPlane>,
     relays: Vec<Relay>,
 }
@@ -68,21 +70,28 @@ impl Cluster {
         let config = ClusterConfig {
             dir: plan.dir.clone(),
             group: plan.group.clone(),
-            nodes: plan.nodes,
             families: plan.families.clone(),
             images: plan.images.clone(),
         };
         let switch = Switch::new(&logs)?;
         let mut nodes: Vec<Node> =
             (1..=plan.nodes).map(|number| Node::new(number, &plan.dir)).collect();
+        let last_number = plan.nodes;
         let Some(store) = &plan.store else {
             for node in &mut nodes {
                 node.start(&config, &switch)?;
             }
-            return Ok(Self { config, switch, nodes, control: None, relays: Vec::new() });
+            return Ok(Self {
+                config,
+                switch,
+                nodes,
+                last_number,
+                control: None,
+                relays: Vec::new(),
+            });
         };
         // The API server needs a few seconds to start; meanwhile the nodes import their images.
-        let mut control = ControlPlane::start(&plan.dir, store, &nodes, &switch, &plan.families)?;
+        let mut control = ControlPlane::start(&plan.dir, store, &switch, &plan.families)?;
         for node in &mut nodes {
             node.start(&config, &switch)?;
         }
@@ -104,7 +113,7 @@ impl Cluster {
             names.join(", "),
             start.elapsed().as_secs_f64()
         );
-        Ok(Self { config, switch, nodes, control: Some(control), relays: Vec::new() })
+        Ok(Self { config, switch, nodes, last_number, control: Some(control), relays: Vec::new() })
     }
 
     /// Handles one command: a line with a JSON list of words. The response is a line with `ok` or
@@ -136,6 +145,11 @@ impl Cluster {
                 }
                 self.node(name)?.erase()?;
                 self.start(name)?;
+            }
+            ["add"] => return self.add(),
+            ["remove", name] => {
+                self.node(name)?.remove()?;
+                self.nodes.retain(|node| node.name != *name);
             }
             ["cut", name] => {
                 self.node(name)?;
@@ -173,6 +187,20 @@ impl Cluster {
             _ => bail!("unknown command {words:?}"),
         }
         Ok(String::new())
+    }
+
+    /// Starts a new node, and returns its name.
+    fn add(&mut self) -> Result<String> {
+        ensure!(
+            self.last_number < NUMBER_MAX,
+            "all {NUMBER_MAX} names of nodes have been used; start a new cluster"
+        );
+        self.last_number += 1;
+        let node = Node::new(self.last_number, &self.config.dir);
+        let name = node.name.clone();
+        self.nodes.push(node);
+        self.start(&name)?;
+        Ok(name)
     }
 
     fn start(&mut self, name: &str) -> Result<()> {
