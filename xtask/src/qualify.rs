@@ -47,7 +47,7 @@ const STEPS: &[Step] = &[
     step("bench-faults", 3, "make bench-faults ARGS='disk-hang-leader isolated-leader pause-follower'"),
     step("bench-operator", 3, "make bench-operator ARGS='--quick --only outages'"),
     // These two test what is around the programs, so they save the time of further optimised builds.
-    step("kubernetes", 18, "make kube-scenarios IMAGES=--quick"),
+    step("kubernetes", 22, "make kube-scenarios IMAGES=--quick ARGS=--short"),
     step("packages", 14, "make release ARGS='--quick amd64' && make test-release ARCHITECTURES=amd64"),
 ];
 

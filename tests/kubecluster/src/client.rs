@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Any etcd client could write; this one also measures the longest time without an acknowledged
-//! write.
+//! write, and counts the writes that fail. Like etcd's Go client, it waits for a connection until
+//! the timeout of the write, and sends nothing on a connection that the member is closing.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -18,6 +19,7 @@ use api::etcdserverpb::{
     PutRequest, PutResponse, RangeRequest, RangeResponse,
 };
 use client::{Connection, Security};
+use jiff::Timestamp;
 
 /// Where the Pod has the Secret for clients, if the URL begins with `https`.
 pub(crate) const TLS_PATH: &str = "/tls";
@@ -25,8 +27,11 @@ pub(crate) const TLS_PATH: &str = "/tls";
 /// If this variable is set, the client logs in as root with its value.
 pub(crate) const PASSWORD_VARIABLE: &str = "ROOT_PASSWORD";
 
-/// Timeout of a call.
-const TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout of a write. One machine runs all nodes, so a healthy cluster can stall for a second.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Timeout of one attempt to connect. The next attempt may lead to another member.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timeout of all reads of `check`.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -39,6 +44,36 @@ const REPORT: Duration = Duration::from_secs(1);
 
 /// Keys per read of `check`.
 const PAGE: i64 = 1000;
+
+/// Marks the line of a failed write in the log.
+pub(crate) const FAILED: &str = "failed:";
+
+/// The results of all writes so far.
+#[derive(Debug, Default, Clone, Copy)]
+struct Counts {
+    acknowledged: u64,
+    failed: u64,
+    /// The failures between two acknowledged writes of different terms.
+    failed_at_hand_over: u64,
+    failed_since_acknowledged: u64,
+    /// The term of the last acknowledged write.
+    term: Option<u64>,
+}
+
+impl Counts {
+    fn acknowledge(&mut self, term: u64) {
+        self.acknowledged += 1;
+        let failed = std::mem::take(&mut self.failed_since_acknowledged);
+        if self.term.replace(term).is_some_and(|before| before != term) {
+            self.failed_at_hand_over += failed;
+        }
+    }
+
+    fn fail(&mut self) {
+        self.failed += 1;
+        self.failed_since_acknowledged += 1;
+    }
+}
 
 /// `kube-cluster client …`
 pub(crate) fn command(words: &[&str]) -> Result<()> {
@@ -76,14 +111,29 @@ async fn connect(url: &str) -> Result<Connection> {
     Ok(connection)
 }
 
-/// Returns the connection, which is only used again after a success.
-async fn put_on(open: Option<Connection>, url: &str, put: &PutRequest) -> Result<Connection> {
-    let mut connection = match open {
+async fn until_connected(url: &str) -> Connection {
+    loop {
+        match tokio::time::timeout(CONNECT_TIMEOUT, connect(url)).await {
+            Ok(Ok(connection)) => return connection,
+            Ok(Err(error)) => eprintln!("{} connecting: {error:#}", Timestamp::now()),
+            Err(_) => eprintln!("{} connecting: no response", Timestamp::now()),
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Returns the connection, which is only used again after a success, and the raft term.
+async fn put_on(
+    open: Option<Connection>,
+    url: &str,
+    put: &PutRequest,
+) -> Result<(Connection, u64)> {
+    let mut connection = match open.filter(Connection::is_open) {
         Some(connection) => connection,
-        None => connect(url).await?,
+        None => until_connected(url).await,
     };
-    let _: PutResponse = connection.unary("/etcdserverpb.KV/Put", put).await?;
-    Ok(connection)
+    let response: PutResponse = connection.unary("/etcdserverpb.KV/Put", put).await?;
+    Ok((connection, response.header.context("the response has no header")?.raft_term))
 }
 
 async fn users(url: &str) -> Result<()> {
@@ -99,28 +149,36 @@ async fn write(url: &str, run: &str) -> Result<()> {
     let mut last_ok = Instant::now();
     let mut longest = Duration::ZERO;
     let mut reported = Instant::now();
-    let mut number = 0;
+    let mut counts = Counts::default();
     loop {
+        let number = counts.acknowledged;
         let put = PutRequest {
             key: key(run, number + 1).into(),
             value: value(run, number + 1).into(),
             ..Default::default()
         };
-        match tokio::time::timeout(TIMEOUT, put_on(connection.take(), url, &put)).await {
-            Ok(Ok(open)) => {
+        let result = tokio::time::timeout(TIMEOUT, put_on(connection.take(), url, &put)).await;
+        match result.unwrap_or_else(|_| bail!("no response within {TIMEOUT:?}")) {
+            Ok((open, term)) => {
                 connection = Some(open);
-                number += 1;
+                counts.acknowledge(term);
                 longest = longest.max(last_ok.elapsed());
                 last_ok = Instant::now();
             }
             // Write the same key again until it is acknowledged.
-            Ok(Err(error)) => eprintln!("{error:#}"),
-            Err(_) => eprintln!("no response within {TIMEOUT:?}"),
+            Err(error) => {
+                counts.fail();
+                eprintln!("{} {FAILED} {error:#}", Timestamp::now());
+            }
         }
         if reported.elapsed() >= REPORT {
             reported = Instant::now();
             let out = longest.max(last_ok.elapsed());
-            println!("acknowledged {number} longest_gap_ms {}", out.as_millis());
+            let Counts { acknowledged, failed, failed_at_hand_over, .. } = counts;
+            println!(
+                "acknowledged {acknowledged} failed {failed} at_hand_over {failed_at_hand_over} longest_gap_ms {}",
+                out.as_millis()
+            );
             longest = Duration::ZERO;
         }
         tokio::time::sleep(PAUSE).await;
@@ -160,4 +218,21 @@ async fn check(url: &str, run: &str, count: u64) -> Result<()> {
     }
     println!("{seen} keys have the acknowledged values");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Counts;
+
+    #[test]
+    fn only_failures_between_two_terms_belong_to_a_hand_over() {
+        let mut counts = Counts::default();
+        for term in [None, Some(2), None, Some(2), None, None, Some(3), Some(4), None] {
+            match term {
+                Some(term) => counts.acknowledge(term),
+                None => counts.fail(),
+            }
+        }
+        assert_eq!((counts.acknowledged, counts.failed, counts.failed_at_hand_over), (4, 5, 2));
+    }
 }

@@ -46,6 +46,11 @@ impl Kube {
     /// Runs `kubectl quorate` with the plugin next to this program, and returns its standard
     /// output.
     pub(crate) fn plugin(&self, words: &[&str]) -> Result<String> {
+        run(&mut self.plugin_command(words)?)
+    }
+
+    /// The command `kubectl quorate`, not started.
+    pub(crate) fn plugin_command(&self, words: &[&str]) -> Result<Command> {
         let program =
             std::env::current_exe().context("cannot determine the path of this program")?;
         let plugin = program.with_file_name("kubectl-quorate");
@@ -57,11 +62,9 @@ impl Kube {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let folders = [plugin.with_file_name(""), tools()];
         let folders = folders.into_iter().chain(std::env::split_paths(&path));
-        run(self
-            .command("kubectl")?
-            .arg("quorate")
-            .args(words)
-            .env("PATH", std::env::join_paths(folders)?))
+        let mut command = self.command("kubectl")?;
+        command.arg("quorate").args(words).env("PATH", std::env::join_paths(folders)?);
+        Ok(command)
     }
 
     fn command(&self, program: &str) -> Result<Command> {

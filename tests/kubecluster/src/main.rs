@@ -90,11 +90,13 @@ kube-cluster up [--nodes N] [--store etcd|quorate|none] [--ip-families LIST] [--
 
 kube-cluster show [flags of up]
         The same, with the operator installed from its chart and a QuorateCluster of three (= make run-kube).
-kube-cluster test [flags of up] [--plain] [SCENARIO..]
-kube-cluster test --kubeconfig FILE [--registry NAME] [--plain] [SCENARIO..]
+kube-cluster test [flags of up] [--plain] [--short] [SCENARIO..]
+kube-cluster test --kubeconfig FILE [--registry NAME] [--plain] [--short] [SCENARIO..]
         Runs the test scenarios (= make test-kube). With --kubeconfig on that Kubernetes cluster, which pulls
         the images from --registry; scenarios that break nodes are skipped.
         The QuorateCluster has TLS and auth, unless --plain is given.
+        --short  leaves out the long scenarios, as `make qualify` does
+        --running  uses the cluster of `up`, which must have the images, and keeps its state
 kube-cluster kubeadm [--keep | --running] [STAGE..]
         Runs kubeadm on three nodes with the image etcd (= make test-kubeadm). --help lists the stages.
         --running  uses the nodes of `up --store none`, which keep their state for further stages
@@ -106,6 +108,8 @@ kube-cluster client write|check ..
 kube-cluster kill NODE          kills the node, as in a power failure
 kube-cluster start NODE         starts the node with its old disk
 kube-cluster replace NODE       starts the node with an empty disk
+kube-cluster add                starts a new node, and prints its name
+kube-cluster remove NODE        kills the node and deletes its disk; its Node stays until you delete it
 kube-cluster cut NODE           disconnects its network; `heal NODE` connects it again
 kube-cluster signal NODE CONTAINER KILL|STOP|CONT
                                 signals the first process of a container, by container ID

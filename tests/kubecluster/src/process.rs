@@ -131,6 +131,17 @@ impl Process {
     }
 }
 
+/// Calls `check` for this long, and fails as soon as it fails. This shows that something does not
+/// happen.
+pub(crate) fn throughout(duration: Duration, mut check: impl FnMut() -> Result<()>) -> Result<()> {
+    let end = Instant::now() + duration;
+    while Instant::now() < end {
+        check()?;
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    check()
+}
+
 /// Calls `attempt` until it succeeds. Fails with the last error after `timeout`.
 pub(crate) fn until<T>(
     description: &str,

@@ -2,7 +2,8 @@
 //! other.
 //!
 //! ```text
-//! images → install → create → scale → faults → drain → upgrade → recover → platforms → hung disk → delete → migrate → uninstall
+//! images → install → create → scale → faults → drain → steer → exchange nodes → roll out → upgrade
+//!        → recover → platforms → hung disk → delete → migrate → uninstall
 //! ```
 //!
 //! From `three_members` on, a client in a Pod writes all the time. After every scenario the cluster
@@ -17,7 +18,12 @@ mod backup;
 mod etcd_image;
 mod hung_disk;
 mod migration;
+mod nodes;
+mod operator_loss;
 mod platforms;
+mod rollouts;
+mod steering;
+mod writes;
 
 use std::time::{Duration, Instant};
 
@@ -30,6 +36,9 @@ use crate::process::until;
 
 /// Namespace of the operator.
 const OPERATOR_NAMESPACE: &str = "quorate-system";
+
+/// Selects the Pods of the operator.
+const OPERATOR_LABEL: &str = "app.kubernetes.io/name=quorate-operator";
 
 /// Namespace of the QuorateCluster.
 const NAMESPACE: &str = "whole";
@@ -70,7 +79,15 @@ pub(crate) struct Scenario {
     /// Name on the command line.
     pub name: &'static str,
     needs: Needs,
+    /// `--short` leaves it out, so no later scenario may depend on it.
+    is_long: bool,
     run: fn(&TestCluster) -> Result<String>,
+}
+
+impl Scenario {
+    const fn long(self) -> Self {
+        Self { is_long: true, ..self }
+    }
 }
 
 /// The requirements of a scenario.
@@ -87,25 +104,25 @@ enum Needs {
 }
 
 const fn any(name: &'static str, run: fn(&TestCluster) -> Result<String>) -> Scenario {
-    Scenario { name, needs: Needs::Any, run }
+    Scenario { name, needs: Needs::Any, is_long: false, run }
 }
 
 const fn spread(name: &'static str, run: fn(&TestCluster) -> Result<String>) -> Scenario {
-    Scenario { name, needs: Needs::ThreeNodes, run }
+    Scenario { name, needs: Needs::ThreeNodes, is_long: false, run }
 }
 
 const fn node_failures(name: &'static str, run: fn(&TestCluster) -> Result<String>) -> Scenario {
-    Scenario { name, needs: Needs::NodeFailures, run }
+    Scenario { name, needs: Needs::NodeFailures, is_long: false, run }
+}
+
+const fn ipv4(name: &'static str, run: fn(&TestCluster) -> Result<String>) -> Scenario {
+    Scenario { name, needs: Needs::Ipv4Nodes, is_long: false, run }
 }
 
 /// All scenarios in their order.
 pub(crate) const ALL: &[Scenario] = &[
     any("images_start", images_start),
-    Scenario {
-        name: "run_the_etcd_image",
-        needs: Needs::Ipv4Nodes,
-        run: etcd_image::run_the_etcd_image,
-    },
+    ipv4("run_the_etcd_image", etcd_image::run_the_etcd_image),
     any("install", install),
     any("helm_test", helm_test),
     any("three_members", three_members),
@@ -114,11 +131,21 @@ pub(crate) const ALL: &[Scenario] = &[
     any("scale_to_five_and_back", scale_to_five_and_back),
     any("kill_a_pod", kill_a_pod),
     node_failures("kill_a_container", kill_a_container),
+    node_failures("kill_the_node_of_the_operator", operator_loss::kill_the_node_of_the_operator),
     node_failures("kill_a_node_and_bring_it_back", kill_a_node_and_bring_it_back),
     node_failures("cut_a_node_off", cut_a_node_off),
     spread("drain_two_nodes", drain_two_nodes),
+    any("restart_members", steering::restart_members).long(),
+    any("stop_and_start_a_member", steering::stop_and_start_a_member).long(),
+    any("move_the_leader", steering::move_the_leader),
+    node_failures("cordon_without_a_spare_node", nodes::cordon_without_a_spare_node).long(),
+    node_failures("exchange_nodes_by_surge", nodes::exchange_nodes_by_surge).long(),
+    node_failures("exchange_nodes_blue_green", nodes::exchange_nodes_blue_green),
+    any("halt_and_approve_a_rollout", rollouts::halt_and_approve_a_rollout).long(),
+    any("revert_a_halted_rollout", rollouts::revert_a_halted_rollout).long(),
     node_failures("lose_a_node_with_its_volume", lose_a_node_with_its_volume),
     any("upgrade_the_operator", upgrade_the_operator),
+    any("revert_a_halted_upgrade", rollouts::revert_a_halted_upgrade).long(),
     any("upgrade_members", upgrade_members),
     node_failures("lose_a_node", lose_a_node),
     any("recover_a_lost_quorum", recover_a_lost_quorum),
@@ -126,38 +153,37 @@ pub(crate) const ALL: &[Scenario] = &[
     node_failures("run_in_a_uid_range", platforms::run_in_a_uid_range),
     node_failures("run_on_a_host_path", platforms::run_on_a_host_path),
     any("run_in_memory", platforms::run_in_memory),
-    Scenario {
-        name: "run_without_ipv6",
-        needs: Needs::Ipv4Nodes,
-        run: platforms::run_without_ipv6,
-    },
+    ipv4("run_without_ipv6", platforms::run_without_ipv6),
     node_failures("hang_a_disk", hung_disk::hang_a_disk),
+    node_failures("replace_a_hung_disk", hung_disk::replace_a_hung_disk).long(),
     any("delete_and_restore", backup::delete_and_restore),
     any("delete", delete),
-    Scenario {
-        name: "migrate_from_etcd",
-        needs: Needs::Ipv4Nodes,
-        run: migration::migrate_from_etcd,
-    },
+    ipv4("migrate_from_etcd", migration::migrate_from_etcd),
     any("uninstall", uninstall),
 ];
 
-/// Runs the chosen scenarios, or all if none is chosen. Stops at the first failure.
-pub(crate) fn run(kube: Kube, secure: bool, chosen: &[String]) -> Result<()> {
+/// The named scenarios in their order. Without names these are all, or all but the long ones.
+pub(crate) fn select(chosen: &[String], is_short: bool) -> Result<Vec<&'static Scenario>> {
     if let Some(unknown) =
         chosen.iter().find(|name| ALL.iter().all(|scenario| scenario.name != **name))
     {
         let names: Vec<&str> = ALL.iter().map(|scenario| scenario.name).collect();
         bail!("unknown scenario {unknown:?}, expected {}", names.join(", "));
     }
+    let is_selected = |scenario: &&Scenario| match chosen {
+        [] => !(is_short && scenario.is_long),
+        _ => chosen.iter().any(|name| name == scenario.name),
+    };
+    Ok(ALL.iter().filter(is_selected).collect())
+}
+
+/// Runs the scenarios. Stops at the first failure.
+pub(crate) fn run(kube: Kube, secure: bool, scenarios: &[&Scenario]) -> Result<()> {
     let test = TestCluster { kube, secure };
     let start = Instant::now();
     let mut passed = 0;
     let mut skipped = Vec::<String>::new();
-    for scenario in ALL {
-        if !chosen.is_empty() && chosen.iter().all(|name| name != scenario.name) {
-            continue;
-        }
+    for scenario in scenarios {
         if let Some(reason) = test.missing_requirement(scenario.needs)? {
             skipped.push(format!("{} ({reason})", scenario.name));
             continue;
@@ -325,7 +351,7 @@ fn three_members(test: &TestCluster) -> Result<String> {
     }
     test.kube.apply(&cluster)?;
     test.until_ready(3)?;
-    test.start_writing(1, "no-node")?;
+    test.start_writing(1, &[])?;
     test.check_cluster()
 }
 
@@ -456,10 +482,9 @@ fn drain_two_nodes(test: &TestCluster) -> Result<String> {
     for member in &members {
         nodes.push((member.clone(), node_of(&test.pod(member)?)?.to_owned()));
     }
-    // Begin with a node without the operator, so that the operator is running when the second node
+    // Begin with a node without the leading operator, so that it is running when the second node
     // is drained.
-    let operator = test.kube.get(&["pods", "-n", OPERATOR_NAMESPACE])?;
-    let home = operator["items"][0]["spec"]["nodeName"].clone();
+    let home = node_of(&test.leading_operator()?)?.to_owned();
     nodes.sort_by_key(|(_, node)| *node == home);
     let [(first, first_node), (second, second_node), ..] = nodes.as_slice() else {
         bail!("expected three members on nodes, found {nodes:?}");
@@ -547,21 +572,10 @@ fn upgrade_the_operator(test: &TestCluster) -> Result<String> {
         "--timeout=2m",
     ])?;
     let operator = until("lease of the new operator", TIMEOUT, || {
-        let lease = test.kube.get(&["lease", "-n", OPERATOR_NAMESPACE, "quorate-operator"])?;
-        let holder = lease["spec"]["holderIdentity"].as_str().unwrap_or_default();
-        let pods = test.kube.get(&["pods", "-n", OPERATOR_NAMESPACE])?;
-        let mut pods = pods["items"].as_array().into_iter().flatten();
-        let pod = pods.find(|pod| {
-            let image = pod["spec"]["containers"][0]["image"].as_str();
-            image.is_some_and(|image| image.ends_with(&format!(":{next}")))
-        });
-        let name = pod.and_then(|pod| pod["metadata"]["name"].as_str());
-        let name = name.context("no Pod of the operator has the new image")?;
-        ensure!(
-            holder.starts_with(&format!("{name}_")),
-            "the lease is held by {holder:?}, the new Pod is {name}"
-        );
-        Ok(name.to_owned())
+        let pod = test.leading_operator()?;
+        let image = pod["spec"]["containers"][0]["image"].as_str().unwrap_or_default();
+        ensure!(image.ends_with(&format!(":{next}")), "the holder has the image {image}");
+        Ok(name_of(&pod)?.to_owned())
     })?;
     let program = ["/usr/local/bin/quorate-operator", "--version"];
     let words = [&["exec", "-n", OPERATOR_NAMESPACE, &operator, "--"][..], &program].concat();
@@ -571,16 +585,8 @@ fn upgrade_the_operator(test: &TestCluster) -> Result<String> {
         "`quorate-operator --version` printed {output:?}"
     );
     // Prove that the new operator reconciles, with a change that affects no Pod.
-    for (wanted, budgets) in [(false, 0), (true, 1)] {
-        let patch = json!({ "spec": { "podDisruptionBudget": { "enabled": wanted } } });
-        test.patch(&patch)?;
-        until(&format!("{budgets} disruption budgets"), TIMEOUT, || {
-            let words = ["get", "pdb", "-n", NAMESPACE, "-o", "name"];
-            let there = test.kube.kubectl(&words)?;
-            ensure!(there.lines().count() == budgets, "found {there:?}");
-            Ok(())
-        })?;
-    }
+    operator_loss::set_budget(test, false)?;
+    operator_loss::set_budget(test, true)?;
     test.until_ready(3)?;
     let after = test.pods()?;
     ensure!(before == after, "the Pods were {before:?} and are {after:?}");
@@ -591,9 +597,9 @@ fn upgrade_the_operator(test: &TestCluster) -> Result<String> {
 /// operator requested.
 fn upgrade_members(test: &TestCluster) -> Result<String> {
     let members = test.members()?;
-    for member in &members {
-        test.must_run(member, VERSION)?;
-    }
+    // The member of `revert_a_halted_upgrade` has the next version already.
+    let old = members.iter().filter(|member| test.must_run(member, VERSION).is_ok()).count();
+    ensure!(old >= 2, "only {old} of {members:?} run {VERSION} before the upgrade");
     let next = next_version();
     test.patch(&json!({ "spec": { "version": next } }))?;
     test.kube.wait_for_fields(
@@ -657,7 +663,7 @@ fn recover_a_lost_quorum(test: &TestCluster) -> Result<String> {
         object["status"]["recovery"],
         object["status"]["clusterID"]
     );
-    test.start_writing(run + 1, "no-node")?;
+    test.start_writing(run + 1, &[])?;
     test.check_writes(run, count)?;
     test.check_cluster()
 }
@@ -729,9 +735,12 @@ pub(crate) fn cluster(replicas: u32, version: &str) -> Value {
 }
 
 /// The progress of the writing client.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Written {
     acknowledged: u64,
+    failed: u64,
+    /// Those of the failed writes after which the cluster had a new leader.
+    failed_at_hand_over: u64,
     longest_gap_ms: u64,
 }
 
@@ -771,16 +780,17 @@ impl TestCluster {
         self.kube.kubectl(&[&exec, words].concat())
     }
 
-    /// Starts the client with a new run number, on any node except `avoid`.
-    fn start_writing(&self, run: u32, avoid: &str) -> Result<()> {
+    /// Starts the client with a new run number, on any node except those in `avoid`.
+    fn start_writing(&self, run: u32, avoid: &[&str]) -> Result<()> {
         self.start_writer(&self.url(), run, avoid)
     }
 
     /// The client logs in as root if the namespace has the Secret of Bitnami's chart.
-    fn start_writer(&self, url: &str, run: u32, avoid: &str) -> Result<()> {
+    fn start_writer(&self, url: &str, run: u32, avoid: &[&str]) -> Result<()> {
         let password = json!({ "name": "etcd", "key": "etcd-root-password", "optional": true });
+        // The list of `NotIn` must not be empty.
         let elsewhere = json!({
-            "key": "kubernetes.io/hostname", "operator": "NotIn", "values": [avoid],
+            "key": "kubernetes.io/hostname", "operator": "NotIn", "values": ([avoid, &["no-node"]].concat()),
         });
         self.kube.apply(&json!({
             "apiVersion": "v1",
@@ -854,17 +864,27 @@ impl TestCluster {
         self.check_cluster()?;
         let run = self.run_number()?;
         self.stop_writing()?;
-        self.start_writing(run + 1, node)
+        self.start_writing(run + 1, &[node])
     }
 
     fn written(&self) -> Result<Written> {
         let text = self.kube.kubectl(&["logs", "-n", NAMESPACE, "writer", "--tail=-1"])?;
-        let mut written = Written { acknowledged: 0, longest_gap_ms: 0 };
+        let mut written = Written::default();
         for line in text.lines() {
-            if let ["acknowledged", number, "longest_gap_ms", gap] =
-                line.split(' ').collect::<Vec<_>>().as_slice()
+            if let [
+                "acknowledged",
+                number,
+                "failed",
+                failed,
+                "at_hand_over",
+                at_hand_over,
+                "longest_gap_ms",
+                gap,
+            ] = line.split(' ').collect::<Vec<_>>().as_slice()
             {
                 written.acknowledged = number.parse()?;
+                written.failed = failed.parse()?;
+                written.failed_at_hand_over = at_hand_over.parse()?;
                 written.longest_gap_ms = written.longest_gap_ms.max(gap.parse()?);
             }
         }
@@ -982,6 +1002,46 @@ impl TestCluster {
             let leader = object["status"]["leader"].as_str();
             leader.map(str::to_owned).context("the status has no leader")
         })
+    }
+
+    /// The status of the QuorateCluster.
+    fn status(&self) -> Result<Value> {
+        Ok(self.kube.get(&["qc", "-n", NAMESPACE, CLUSTER])?["status"].take())
+    }
+
+    /// Waits until the operator waits for this reason, and returns its message.
+    fn until_waiting(&self, reason: &str) -> Result<String> {
+        until(reason, TIMEOUT, || self.must_wait(reason))
+    }
+
+    fn must_wait(&self, reason: &str) -> Result<String> {
+        let waiting = self.status()?["waiting"].take();
+        let entry = items(&waiting).find(|entry| entry["reason"] == reason);
+        let message = entry.and_then(|entry| entry["message"].as_str());
+        let message =
+            message.with_context(|| format!("the operator waits for {waiting}, not {reason}"))?;
+        Ok(message.to_owned())
+    }
+
+    /// Runs a command of the plugin for the QuorateCluster.
+    fn steer(&self, command: &str, arguments: &[&str]) -> Result<String> {
+        self.kube.plugin(&[&[command, "-n", NAMESPACE, CLUSTER], arguments].concat())
+    }
+
+    /// The Pod of the operator that holds the lease.
+    fn leading_operator(&self) -> Result<Value> {
+        until("holder of the operator's lease", TIMEOUT, || {
+            let lease = self.kube.get(&["lease", "-n", OPERATOR_NAMESPACE, "quorate-operator"])?;
+            let holder = lease["spec"]["holderIdentity"].as_str().unwrap_or_default();
+            let (pod, _) = holder.split_once('_').context("the lease has no holder")?;
+            self.kube.get(&["pod", "-n", OPERATOR_NAMESPACE, pod])
+        })
+    }
+
+    /// The names of all nodes.
+    fn nodes(&self) -> Result<Vec<String>> {
+        let nodes = self.kube.get(&["nodes"])?;
+        items(&nodes["items"]).map(|node| Ok(name_of(node)?.to_owned())).collect()
     }
 
     /// A member that is alone on its node, preferably the leader. After a node was lost, two
@@ -1106,7 +1166,7 @@ impl TestCluster {
             &["get", "qc,qm,pods,pvc", "-A", "-o", "wide"],
             &["get", "qc", "-n", NAMESPACE, CLUSTER, "-o", "yaml"],
             &["get", "events", "-n", NAMESPACE, "--sort-by=.lastTimestamp"],
-            &["logs", "-n", OPERATOR_NAMESPACE, "deployment/quorate-operator", "--tail=40"],
+            &["logs", "-n", OPERATOR_NAMESPACE, "-l", OPERATOR_LABEL, "--prefix", "--tail=40"],
         ] {
             match self.kube.kubectl(words) {
                 Ok(text) => println!("--- kubectl {}\n{text}", words.join(" ")),
@@ -1127,6 +1187,15 @@ fn is_ready(pod: &Value) -> bool {
     ready_of(pod).is_some_and(|ready| ready["status"] == "True")
 }
 
+/// The elements of a list that may be missing.
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn name_of(object: &Value) -> Result<&str> {
+    object["metadata"]["name"].as_str().context("the object has no name")
+}
+
 fn node_of(pod: &Value) -> Result<&str> {
     pod["spec"]["nodeName"].as_str().context("the Pod is not scheduled")
 }
@@ -1135,7 +1204,17 @@ fn node_of(pod: &Value) -> Result<&str> {
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::ALL;
+    use super::{ALL, select};
+
+    #[test]
+    fn a_short_run_has_a_long_scenario_only_by_name() {
+        let long = "exchange_nodes_by_surge";
+        let has_it = |chosen: &[String], is_short| {
+            let selected = select(chosen, is_short).expect("the names exist");
+            selected.iter().any(|scenario| scenario.name == long)
+        };
+        assert!(has_it(&[], false) && !has_it(&[], true) && has_it(&[long.to_owned()], true));
+    }
 
     #[test]
     fn scenario_names_are_unique() {

@@ -1,12 +1,13 @@
 //! The commands `show` and `test`: a Kubernetes cluster with Quorate's images, and on it either a
 //! first QuorateCluster or the test scenarios.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use serde_json::json;
 
+use crate::command::running_cluster;
 use crate::kube::{Kube, archive};
 use crate::launcher::{Options, Running};
 use crate::process::tools;
@@ -26,7 +27,7 @@ pub(crate) fn show(words: &[&str]) -> Result<()> {
         options.images.push(archive(name, VERSION)?);
     }
     let mut running = Running::start(&options)?;
-    let kube = kube_of(&running);
+    let kube = kube_of(running.dir());
     let result = running.run_interruptible(move || first_cluster(&kube))?;
     let Some(result) = result else {
         return Ok(());
@@ -76,6 +77,8 @@ pub(crate) fn test(words: &[&str]) -> Result<()> {
     let mut registry = REGISTRY.to_owned();
     let mut kubeconfig = None;
     let mut secure = true;
+    let mut is_short = false;
+    let mut is_running = false;
     let mut flags = Vec::new();
     let mut selected = Vec::new();
     let mut words = words.iter();
@@ -86,6 +89,8 @@ pub(crate) fn test(words: &[&str]) -> Result<()> {
                 kubeconfig = Some(words.next().context("--kubeconfig needs a value")?);
             }
             "--plain" => secure = false,
+            "--short" => is_short = true,
+            "--running" => is_running = true,
             "--keep" => flags.push(*word),
             flag if flag.starts_with('-') => {
                 flags.push(flag);
@@ -94,9 +99,13 @@ pub(crate) fn test(words: &[&str]) -> Result<()> {
             name => selected.push(name.to_owned()),
         }
     }
+    let selected = scenarios::select(&selected, is_short)?;
     if let Some(kubeconfig) = kubeconfig {
         let kube = Kube { kubeconfig: PathBuf::from(kubeconfig), nodes: None, registry };
         return scenarios::run(kube, secure, &selected);
+    }
+    if is_running {
+        return scenarios::run(kube_of(&running_cluster()?), secure, &selected);
     }
     let mut options = Options::parse(&flags)?;
     let next = scenarios::next_version();
@@ -110,17 +119,17 @@ pub(crate) fn test(words: &[&str]) -> Result<()> {
         options.images.push(archive(name, tag)?);
     }
     let mut running = Running::start(&options)?;
-    let kube = kube_of(&running);
+    let kube = kube_of(running.dir());
     match running.run_interruptible(move || scenarios::run(kube, secure, &selected))? {
         Some(result) => result,
         None => anyhow::bail!("interrupted"),
     }
 }
 
-fn kube_of(running: &Running) -> Kube {
+fn kube_of(dir: &Path) -> Kube {
     Kube {
-        kubeconfig: running.kubeconfig(),
-        nodes: Some(running.dir().to_path_buf()),
+        kubeconfig: dir.join("kubeconfig"),
+        nodes: Some(dir.to_path_buf()),
         registry: REGISTRY.to_owned(),
     }
 }

@@ -50,7 +50,7 @@ pub(super) fn delete_and_restore(test: &TestCluster) -> Result<String> {
     kubectl(&["delete", "qbs/backups", &format!("qc/{CLUSTER}"), "--timeout=120s"])?;
     test.kube.apply(&restored)?;
     test.until_ready(3)?;
-    test.start_writing(run + 1, "no-node")?;
+    test.start_writing(run + 1, &[])?;
     test.check_writes(run, count)?;
     kubectl(&["delete", "qb", "--all"])?;
     kubectl(&["delete", "pvc/backups", "secret/backups", "--timeout=120s"])?;

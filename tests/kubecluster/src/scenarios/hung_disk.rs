@@ -18,12 +18,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
-use super::{CLUSTER, NODE_TIMEOUT, TIMEOUT, TestCluster, VERSION, cluster, node_of};
+use super::writes::Writer;
+use super::{CLUSTER, NODE_TIMEOUT, TIMEOUT, TestCluster, VERSION, cluster, items, node_of};
 use crate::process::{run, until, workspace};
 
 const NAMESPACE: &str = "hung-disk";
 
 const MEMBERS: [&str; 3] = ["store-0", "store-1", "store-2"];
+
+/// The member that replaces one of them.
+const SUCCESSOR: &str = "store-3";
 
 /// The directory with the library and the delays, on each node and in the members.
 const DELAYS: &str = "/var/sync-delays";
@@ -57,9 +61,51 @@ pub(super) fn hang_a_disk(test: &TestCluster) -> Result<String> {
     until_named(test, &sick)?;
     healthy_members_stay(test, &sick)?;
     disks.delay(&sick, 0)?;
+    delete_store(test)?;
+    Ok(format!("{requests}; {named}"))
+}
+
+/// The disk of a follower hangs for good, and nobody comes. A client of that member loses writes
+/// until the member leaves the Service; the replacement itself must cost none.
+pub(super) fn replace_a_hung_disk(test: &TestCluster) -> Result<String> {
+    let disks = Disks::install(test)?;
+    create_store(test)?;
+    let soon = json!({ "spec": { "membership": { "replaceFailedAfter": "20s" } } }).to_string();
+    test.kube.kubectl(&["patch", "qc", "-n", NAMESPACE, CLUSTER, "--type=merge", "-p", &soon])?;
+    let url = format!("http://{CLUSTER}.{NAMESPACE}.svc:2379");
+    let mut writer = Writer::start_at(test, &url, &[])?;
+    let leader = until_ready(test)?;
+    let sick = MEMBERS.into_iter().find(|member| *member != leader).context("no follower")?;
+    let mut healthy = pods(test)?;
+    healthy.retain(|pod| pod.name != sick);
+
+    disks.delay(sick, HANGS_MS)?;
+    let start = Instant::now();
+    until_named(test, sick)?;
+    writer.excuse_failures()?;
+    until("replacement", NODE_TIMEOUT, || {
+        let status = status(test)?;
+        let is_listed = items(&status["members"]).any(|member| member["name"] == sick);
+        ensure!(!is_listed, "{sick} is a member; the operator waits for {}", status["waiting"]);
+        Ok(())
+    })?;
+    let took = start.elapsed();
+    until_ready(test)?;
+    let mut now = pods(test)?;
+    now.retain(|pod| pod.name != SUCCESSOR);
+    ensure!(now == healthy, "next to {SUCCESSOR} the Pods are {now:?}, expected {healthy:?}");
+    let writes = writer.finish()?;
+
+    // The next scenarios expect a client of their own cluster.
+    Writer::start(test, &[])?;
+    delete_store(test)?;
+    Ok(format!("{sick} was replaced {took:.0?} after its disk began to hang; {writes}"))
+}
+
+fn delete_store(test: &TestCluster) -> Result<()> {
     test.kube.kubectl(&["delete", "qc", "-n", NAMESPACE, CLUSTER, "--timeout=120s"])?;
     test.kube.kubectl(&["delete", "namespace", NAMESPACE, "--timeout=120s"])?;
-    Ok(format!("{requests}; {named}"))
+    Ok(())
 }
 
 /// Without TLS, because the certificates have no addresses and the API server resolves no names of Pods.
@@ -183,7 +229,7 @@ impl Disks {
             fs::create_dir_all(&folder)?;
             let library = folder.join("sync.so");
             run(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]))?;
-            for member in MEMBERS {
+            for member in MEMBERS.into_iter().chain([SUCCESSOR]) {
                 fs::write(folder.join(member), [0; 8])?;
             }
             folders.push(folder);

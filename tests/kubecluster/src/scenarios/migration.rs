@@ -4,8 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
 use super::{
-    CLUSTER, NAMESPACE, NODE_TIMEOUT, OPERATOR_NAMESPACE, TIMEOUT, TestCluster, VERSION, cluster,
-    node_of, restricted,
+    CLUSTER, NAMESPACE, NODE_TIMEOUT, TIMEOUT, TestCluster, VERSION, cluster, node_of, restricted,
 };
 use crate::kube::archive;
 use crate::process::until;
@@ -13,7 +12,6 @@ use crate::process::until;
 const START: &str = include_str!("../../manifests/etcd-start.sh");
 const KEY: &str = include_str!("../../../../node/crates/jwt/testdata/rsa.pem");
 const PASSWORD: &str = "s3cret";
-const OPERATOR_LABEL: &str = "app.kubernetes.io/name=quorate-operator";
 
 /// The dry run, a join, a cut link, the chart's hook, the replacement and the finish, while a client
 /// writes through the Service of the source.
@@ -25,12 +23,14 @@ pub(super) fn migrate_from_etcd(test: &TestCluster) -> Result<String> {
         kube.plugin(&[&command, words, &["--wait", "--timeout=300"]].concat())
     };
     // The new members have a node of their own, which can be cut off.
-    let operator = kube.get(&["pods", "-n", OPERATOR_NAMESPACE, "-l", OPERATOR_LABEL])?;
-    let old_node = node_of(&operator["items"][0])?;
-    let new_node = if old_node == "node1" { "node2" } else { "node1" };
+    let operator = test.leading_operator()?;
+    let old_node = node_of(&operator)?;
+    let nodes = test.nodes()?;
+    let new_node = nodes.iter().find(|node| *node != old_node);
+    let new_node = new_node.context("the migration needs two nodes")?.as_str();
     start_source(test, old_node)?;
     let url = format!("http://etcd.{NAMESPACE}.svc:2379");
-    test.start_writer(&url, 1, new_node)?;
+    test.start_writer(&url, 1, &[new_node])?;
 
     let mut object = cluster(3, VERSION);
     let spec = &mut object["spec"];

@@ -111,6 +111,7 @@ pub(super) fn run_in_a_uid_range(test: &TestCluster) -> Result<String> {
 /// The kubelet ignores `fsGroup` for a host path, so the member starts only with `setOwner`.
 pub(super) fn run_on_a_host_path(test: &TestCluster) -> Result<String> {
     let name = "host-path";
+    let node = test.nodes()?.pop().context("there is no node")?;
     let mut namespace = restricted(name);
     namespace["metadata"]["labels"]["pod-security.kubernetes.io/enforce"] = json!("baseline");
     test.kube.apply(&namespace)?;
@@ -124,7 +125,7 @@ pub(super) fn run_on_a_host_path(test: &TestCluster) -> Result<String> {
             "accessModes": ["ReadWriteOnce"],
             "hostPath": { "path": "/var/volumes/host-path", "type": "DirectoryOrCreate" },
             "nodeAffinity": { "required": { "nodeSelectorTerms": [{ "matchExpressions": [
-                { "key": "kubernetes.io/hostname", "operator": "In", "values": ["node1"] },
+                { "key": "kubernetes.io/hostname", "operator": "In", "values": [node] },
             ] }] } },
         },
     }))?;
