@@ -8,7 +8,7 @@
 //!
 //! Any etcd client could write; this one also measures the longest time without an acknowledged
 //! write, and counts the writes that fail. Like etcd's Go client, it waits for a connection until
-//! the timeout of the write, and sends nothing on a connection that the member is closing.
+//! the timeout of the write, and repeats a call that crossed the GOAWAY of a stopping member.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -128,12 +128,23 @@ async fn put_on(
     url: &str,
     put: &PutRequest,
 ) -> Result<(Connection, u64)> {
-    let mut connection = match open.filter(Connection::is_open) {
-        Some(connection) => connection,
-        None => until_connected(url).await,
-    };
-    let response: PutResponse = connection.unary("/etcdserverpb.KV/Put", put).await?;
-    Ok((connection, response.header.context("the response has no header")?.raft_term))
+    let mut open = open.filter(Connection::is_open);
+    loop {
+        let mut connection = match open.take() {
+            Some(connection) => connection,
+            None => until_connected(url).await,
+        };
+        let mut call = connection.exchange("/etcdserverpb.KV/Put").await?;
+        call.send_last(put)?;
+        let response = match call.next::<PutResponse>().await {
+            // RFC 9113, 8.7: the member has not begun the call, so every gRPC client repeats it.
+            Err(_) if call.is_refused() => continue,
+            response => response?.context("the response has no message")?,
+        };
+        // The status of the call follows its message.
+        call.next::<PutResponse>().await?;
+        return Ok((connection, response.header.context("the response has no header")?.raft_term));
+    }
 }
 
 async fn users(url: &str) -> Result<()> {
