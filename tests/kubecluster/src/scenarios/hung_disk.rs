@@ -152,8 +152,9 @@ fn until_named(test: &TestCluster, sick: &str) -> Result<String> {
         let message = ready.and_then(|ready| ready["message"].as_str()).unwrap_or_default();
         ensure!(message.contains(&disk), "the condition Ready is {ready:?}");
         ensure!(status["readyReplicas"] == 2, "the operator waits for {}", status["waiting"]);
-        let warnings = "--field-selector=type=Warning,reason=DiskFailing";
-        let events = test.kube.get(&["events", "-n", NAMESPACE, warnings])?.to_string();
+        // It is no Warning, because the operator will replace the member without anybody's help.
+        let selector = "--field-selector=type=Normal,reason=DiskFailing";
+        let events = test.kube.get(&["events", "-n", NAMESPACE, selector])?.to_string();
         ensure!(events.contains(&disk), "the Events are {events}");
         Ok(message.to_owned())
     })
