@@ -63,6 +63,12 @@ pub(crate) async fn ensure_auth(
     if current.plan.action.as_ref().is_some_and(planner::Action::is_removal) {
         return Ok(false);
     }
+    // Nor must a repair wait while a new operator verifies passwords that the spec has not changed.
+    let responses = &current.responses;
+    let has_silent_member = responses.by_member.len() < responses.urls.len();
+    if current.plan.action.is_some() && has_silent_member && !cluster.is_auth_pending() {
+        return Ok(false);
+    }
     let Some((leader_url, client_user)) = auth_connection(scope, current) else {
         return Ok(false);
     };
