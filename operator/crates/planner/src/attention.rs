@@ -134,7 +134,8 @@ pub(crate) fn command(facts: &Facts<'_>, reason: &WaitingOn) -> Option<String> {
         }
         WaitingOn::MemberCannotStart { member, how } => match how {
             Broken::CrashLooping { .. } => {
-                let is_hopeless = is_left_alone() || object.is_some_and(|o| is_untried(facts, o));
+                let is_hopeless =
+                    is_left_alone() || object.is_some_and(|object| is_untried(facts, object));
                 (is_hopeless && lasts(BRIEF_MS))
                     .then(|| format!("kubectl logs --previous {member}"))
             }

@@ -358,11 +358,11 @@ fn killing_the_operator_at_any_request_has_no_effect() {
     let seed = Rng::seed();
     eprintln!("{test}: QUORATE_SEED_FIRST={seed}");
     let mut rng = Rng::new(seed);
-    // Every operator starts with the same twelve requests.
+    // Every operator starts with the same fourteen requests.
     let (steps, most): (&[Step], u64) =
-        if whole() { (&FULL_SCENARIO, 100) } else { (&SINGLE_MEMBER_SCENARIO, 40) };
+        if whole() { (&FULL_SCENARIO, 100) } else { (&SINGLE_MEMBER_SCENARIO, 50) };
     let cuts = move || {
-        let at = 10 + rng.below(most - 10);
+        let at = 12 + rng.below(most - 12);
         Some(Cut::Request(usize::try_from(at).expect("the number fits")))
     };
     let operators = Scenario::start(world, "requests", steps).run(steps, cuts);

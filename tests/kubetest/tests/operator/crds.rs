@@ -730,6 +730,7 @@ fn crds_are_accepted_without_a_warning() {
             "VERSION",
             "STATUS",
             "OPERATION",
+            "MAY LOSE ZONES",
             "BLOCKED",
             "LEADER",
             "MIGRATION",

@@ -160,13 +160,12 @@ fn a_member_whose_volumes_node_is_gone_is_replaced() {
     let claim = format!("data-{lost}");
     let bound = json!({"spec": {"volumeName": node}}).to_string();
     cluster.kubectl(&["patch", "pvc", &claim, "-p", &bound]);
-    let reads_nodes = |operator: &Operator| {
-        operator.proxy.seen().into_iter().any(|seen| {
-            seen.path.starts_with("/api/v1/nodes")
-                || seen.path.starts_with("/api/v1/persistentvolumes")
-        })
+    // The nodes are always watched, for their zones and cordons.
+    let reads_volumes = |operator: &Operator| {
+        let mut all = operator.proxy.seen().into_iter();
+        all.any(|seen| seen.path.starts_with("/api/v1/persistentvolumes"))
     };
-    assert!(!reads_nodes(&operator), "the operator has read nodes without a reason");
+    assert!(!reads_volumes(&operator), "the operator has read volumes without a reason");
 
     // The node exists and accepts no Pod.
     world.kubelet.make_unschedulable(n, &lost);
@@ -175,7 +174,7 @@ fn a_member_whose_volumes_node_is_gone_is_replaced() {
         cluster.until(words, STEP, |object| object["status"]["waiting"].to_string().contains(words))
     };
     let object = until_reported("its pod cannot be scheduled on a node that can use its volume");
-    assert!(reads_nodes(&operator), "the operator must read the node before it reports it");
+    assert!(reads_volumes(&operator), "the operator must read the volume before it reports it");
     assert!(!reasons(&object).contains(&"ReplacementDue".to_owned()));
 
     // The node is deleted, and the operator has no permission to read nodes.

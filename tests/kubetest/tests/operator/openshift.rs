@@ -45,7 +45,8 @@ fn operator_and_members_are_admitted_in_a_uid_range() {
         ("templates/tests/ready.yaml", "/spec"),
     ] {
         let account = "--set=serviceAccount.create=false";
-        let text = ok(world, &["template", &path, account, "--show-only", file]);
+        let priority = "--set=priorityClass.create=false";
+        let text = ok(world, &["template", &path, account, priority, "--show-only", file]);
         let object: Value = serde_yaml::from_str(&text).expect("helm prints YAML");
         admit(object.pointer(pointer).expect("the spec of a Pod")).expect(file);
     }

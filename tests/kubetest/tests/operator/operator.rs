@@ -26,6 +26,8 @@ pub(crate) struct Operator {
     pub proxy: ApiProxy,
     child: Option<Child>,
     log: PathBuf,
+    /// It may lack the permission to watch the nodes, and works without it.
+    has_own_permissions: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -98,7 +100,8 @@ impl Operator {
         if let Some(calls) = world.kubelet.member_proxy(&options.namespace) {
             calls.attach(child.id(), proxy.gate());
         }
-        Self { proxy, child: Some(child), log }
+        let has_own_permissions = options.namespaced || options.account.is_some();
+        Self { proxy, child: Some(child), log, has_own_permissions }
     }
 
     /// kill -9.
@@ -143,8 +146,10 @@ impl Operator {
 
     /// Asserts that no request was forbidden, so the shipped permissions suffice.
     pub(crate) fn assert_permissions_suffice(&self) {
-        let forbidden: Vec<_> =
-            self.proxy.seen().into_iter().filter(|seen| seen.status == 403).collect();
+        let mut forbidden = self.proxy.seen();
+        forbidden.retain(|seen| {
+            seen.status == 403 && !(self.has_own_permissions && seen.path == "/api/v1/nodes")
+        });
         assert!(forbidden.is_empty(), "{forbidden:?}");
     }
 

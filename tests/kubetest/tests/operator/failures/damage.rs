@@ -60,24 +60,26 @@ fn a_full_database_is_compacted_and_accepts_writes_again() {
     let calls =
         world.kubelet.member_proxy(&cluster.ns.name).expect("the cluster has a member proxy");
     let before = calls.seen().len();
-    let endpoint = cluster.endpoints()[0].clone();
+    let leader = cluster.status()["leader"].as_str().expect("the cluster has a leader").to_owned();
+    let endpoint = format!("{}:2379", cluster.address(&leader));
     let error =
         (0..32).find_map(|_| put(&cluster, &endpoint).err()).expect("32 MiB do not fit into 16");
     assert!(error.message().contains("database space exceeded"), "{error}");
-    // The database is full of old revisions: the operator compacts and defragments, and then
-    // disarms the alarm.
+    // The database is full of old revisions: the operator compacts and defragments. Then it
+    // disarms the alarm, unless the member has ended it first.
     let calls_done = testkit::eventually("the disarmed alarm", STEP, || {
+        let is_disarmed = alarms(&cluster).is_empty();
         let mut calls_done = calls.seen().split_off(before);
         calls_done.retain(|call| call.ok);
-        match calls_done.last() {
-            Some(last) if last.name == "Alarm" => Ok(calls_done),
+        let is_of_leader = |to: &str| to == cluster.address(&leader);
+        match calls_done.iter().rfind(|call| call.name == "Defragment") {
+            Some(last) if is_disarmed && is_of_leader(&last.to) => Ok(calls_done),
             _ => {
                 std::thread::sleep(std::time::Duration::from_millis(100));
                 Err(format!("{calls_done:#?} {}", cluster.status()["waiting"]))
             }
         }
     });
-    let leader = cluster.status()["leader"].as_str().expect("the cluster has a leader").to_owned();
     let calls_by_name: Vec<&str> = calls_done.iter().map(|call| call.name.as_str()).collect();
     let first = calls_by_name.iter().position(|name| *name == "Defragment");
     let compacted = calls_by_name.iter().position(|name| *name == "Compact");

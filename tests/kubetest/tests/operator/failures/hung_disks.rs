@@ -29,6 +29,8 @@ fn an_api_server_keeps_serving_and_the_disk_that_hangs_is_named() {
         return;
     };
     let mut wanted = spec(3);
+    // Otherwise the member would be replaced before the test has seen it.
+    wanted["membership"]["replaceFailedAfter"] = json!("1h");
     let disks = SlowDisks::install(world, "hung-disk", &mut wanted);
     let (cluster, operator, _) = start_three(world, "hung-disk", &wanted);
     let urls = MEMBERS.map(|member| format!("http://{}:2379", cluster.address(member)));
