@@ -82,6 +82,11 @@ fn allowed_values(path: &str) -> Option<Vec<Value>> {
         | "tls.serverSecretName"
         | "tls.clientSecretName"
         | "tls.operatorSecretName" => json!([]),
+        "podTemplate.schedulerName" => json!(["default-scheduler"]),
+        "podTemplate.dnsConfig" => json!([{"options": [{"name": "ndots", "value": "2"}]}]),
+        // There is no RuntimeClass, no zone, and nobody who approves.
+        "podTemplate.runtimeClassName" | "placement" | "rollout" => json!([]),
+        "options.prefixBudgets" => json!([[], [{"prefix": "/registry/events/", "size": "1Gi"}]]),
         "podTemplate.priorityClassName" => json!(["system-cluster-critical"]),
         "podTemplate.resources" => json!([
             {"requests": {"cpu": "10m"}},
