@@ -425,7 +425,7 @@ fn start_committer(
     CommitterThread::start(
         committer,
         shared.committer.clone(),
-        storage.batch_interval(),
+        storage.backend_batch_interval,
         Arc::new(move |reason| lifecycle.fatal(reason)),
     )
 }

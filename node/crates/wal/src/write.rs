@@ -328,12 +328,6 @@ impl Wal {
         Ok(())
     }
 
-    /// Writes all saved records without a sync, so that they survive the end of the process.
-    pub fn flush(&mut self) -> Result<(), Error> {
-        self.check()?;
-        self.write()
-    }
-
     /// Appends the record of a snapshot and syncs it. The `.snap` file, and the database at that
     /// index, must already be durable.
     pub fn save_snapshot(&mut self, snapshot: &SnapshotRecord) -> Result<(), Error> {

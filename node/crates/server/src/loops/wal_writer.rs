@@ -188,10 +188,6 @@ impl WalWriter {
             if took > SLOW_SYNC {
                 tracing::warn!(?took, expected_duration = ?SLOW_SYNC, "slow fdatasync");
             }
-        } else {
-            // The commit index of the last writes, which the database may get only seconds later.
-            // After a crash, `--force-new-cluster` would drop them without it.
-            self.wal.flush()?;
         }
         self.metrics.written_bytes.store(self.wal.written_bytes(), Ordering::Relaxed);
         Ok(number)
