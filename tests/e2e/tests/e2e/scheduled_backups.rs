@@ -47,7 +47,7 @@ fn takes_over_and_restores(kind: Kind) {
     second.await_log("archiving the revisions");
     cluster.etcdctl().ok(&["put", "key", "kept"]);
     site.await_archive(2);
-    let time = format!("--time={}", site.head()["time"].as_str().expect("a time"));
+    let time = site.time_after_last_revision();
     cluster.etcdctl().ok(&["del", "key"]);
     site.await_archive(3);
     site.ok(&["schedule", "--now"]);
@@ -193,12 +193,11 @@ fn a_restore_revives_no_access_that_was_revoked_before_its_target() {
         let first = format!("--backup={}", site.backups()[0]);
         root.ok(&["put", "key", "known"]);
         site.await_archive(2);
-        let time_of_head = || format!("--time={}", site.head()["time"].as_str().expect("a time"));
-        let before = time_of_head();
+        let before = site.time_after_last_revision();
 
         root.ok(&["user", "delete", "former"]);
         service.await_log("because users, roles or auth have changed");
-        let idle = time_of_head();
+        let idle = site.time_after_last_revision();
         root.ok(&["put", "key", "secret"]);
         site.await_archive(3);
         eventually("the second backup", DEADLINE, || {
@@ -255,7 +254,7 @@ fn the_backup_from_before_a_recovery_stays_with_or_without_an_archive() {
     service.await_log("saved and verified revision 1");
     cluster.etcdctl().ok(&["put", "key", "kept"]);
     archived.await_archive(2);
-    let time = format!("--time={}", archived.head()["time"].as_str().expect("a time"));
+    let time = archived.time_after_last_revision();
 
     // The only member of a cluster would need no recovery.
     cluster.etcdctl().ok(&["member", "add", "lost", "--learner", "--peer-urls=http://127.0.0.1:1"]);
@@ -490,6 +489,17 @@ impl Site {
     fn head(&self) -> Value {
         let head = fs::read(self.cluster_dir().join("revisions/head.json"));
         serde_json::from_slice(&head.unwrap_or_default()).unwrap_or_default()
+    }
+
+    /// The flag for a time that the archive reaches. A head takes its time before it collects its
+    /// revisions, so only the next one is sure to be later than all of them.
+    fn time_after_last_revision(&self) -> String {
+        let first = self.head()["time"].clone();
+        eventually("a later head", DEADLINE, || {
+            let head = self.head();
+            let time = head["time"].as_str().filter(|time| first != *time);
+            time.map(|time| format!("--time={time}")).ok_or(head.to_string())
+        })
     }
 
     fn await_archive(&self, revision: i64) {
