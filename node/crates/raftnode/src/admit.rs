@@ -37,7 +37,7 @@ pub(crate) struct View {
     pub removed: bool,
     /// See `ApplyMonitor::can_lead`.
     pub can_lead: bool,
-    /// Too many bytes are unapplied: a leader accepts no proposals, and a follower no new entries.
+    /// Too many bytes are unapplied: a follower accepts no new entries.
     pub(crate) too_many_unapplied: bool,
 }
 
@@ -148,12 +148,10 @@ pub(crate) fn admit(message: &Message, raft: &Raft<Log>, view: View) -> Result<(
     match msg_type {
         MessageType::MsgProp => {
             check_sender(message, raft)?;
-            proposal(message)?;
-            if view.too_many_unapplied && raft.state == StateRole::Leader {
-                return Err(Refusal::NotNow("too many unapplied bytes in the log"));
-            }
-            Ok(())
+            proposal(message)
         }
+        // The answer to a dropped proposal, see `forwarded.rs`.
+        MessageType::MsgUnreachable if message.reject => check_sender(message, raft),
         MessageType::MsgReadIndex => {
             one_small_entry(message)?;
             check_sender(message, raft)
@@ -221,7 +219,10 @@ fn is_for_a_removed_member(message: &Message) -> bool {
 
 /// Checks the fields that all types have in common.
 fn bounds(message: &Message, msg_type: MessageType) -> Result<(), Refusal> {
-    let has_no_term = matches!(msg_type, MessageType::MsgProp | MessageType::MsgReadIndex);
+    let has_no_term = matches!(
+        msg_type,
+        MessageType::MsgProp | MessageType::MsgReadIndex | MessageType::MsgUnreachable
+    );
     if has_no_term != (message.term == 0) || message.term > TERM_MAX {
         return Err(Refusal::Term { msg_type: message.msg_type, term: message.term });
     }

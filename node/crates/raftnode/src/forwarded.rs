@@ -7,9 +7,14 @@
 //!               └────────── release ──────────┘
 //! ```
 //!
-//! A follower sends each proposal to the leader once, and the only response is the committed entry.
+//! A follower sends each proposal to the leader once, and etcd's only response is the committed entry.
 //! It cannot send the proposal again, because the first one may still be committed, and the write
-//! would be applied twice. A dropped proposal therefore costs the client the whole request timeout.
+//! would be applied twice. A lost proposal therefore costs the client the whole request timeout.
+//!
+//! So a follower puts its tag into the index of each entry, which a leader overwrites, and a member
+//! that drops such entries returns their tags in a rejecting MsgUnreachable. Members of etcd send no
+//! tags, and thus never get one.
+//!
 //! During a leadership transfer the old leader accepts no proposals, and for a moment it knows no
 //! other leader. Proposals that arrive in this time wait here and are sent to the next leader. etcd
 //! drops them.
@@ -19,7 +24,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use marks::mark;
 use raft::{Raft, StateRole};
-use raftpb::Message;
+use raftpb::{Entry, Message, MessageType};
 
 use crate::admit::Refusal;
 use crate::log::Log;
@@ -125,6 +130,27 @@ pub(crate) fn forward(
     message.to = leader;
     effects.messages.push(message);
     Ok(())
+}
+
+/// The tags of a forwarded proposal; none if it is from etcd.
+pub(crate) fn tags(message: &Message) -> Vec<u64> {
+    message.entries.iter().map(|entry| entry.index).filter(|tag| *tag != 0).collect()
+}
+
+/// Informs `to` that its proposals with these tags are in no log, and never will be.
+pub(crate) fn decline(from: u64, to: u64, tags: Vec<u64>, effects: &mut Effects) {
+    if tags.is_empty() {
+        return;
+    }
+    mark!("dropped forwarded proposal is answered");
+    effects.messages.push(Message {
+        msg_type: MessageType::MsgUnreachable.into(),
+        from,
+        to,
+        reject: true,
+        entries: tags.into_iter().map(|index| Entry { index, ..Entry::default() }).collect(),
+        ..Message::default()
+    });
 }
 
 /// Whether there is a leader for forwarded proposals: this member, or another one. False during a

@@ -44,6 +44,7 @@
 //!   (`removed_leader.rs`).
 //! * **Forwarded proposals** that arrive during a leadership transfer wait for the next leader
 //!   (`forwarded.rs`). raft-rs drops them without informing their senders.
+//! * **A window in bytes** (`inflight.rs`), so that the appends to a slow peer fit into its queues.
 //! * **Conf changes** are returned for applying only when the commit index that includes them is
 //!   durable (`delivery.rs`). Their results come back in log order, before the applied index that
 //!   includes them.
@@ -74,6 +75,7 @@ mod campaign_delay;
 mod commit_monitor;
 mod delivery;
 mod forwarded;
+mod inflight;
 mod log;
 mod logger;
 mod node;

@@ -19,7 +19,8 @@ use crate::bootstrap::{check_recovered, first_conf_state};
 use crate::campaign_delay::{CampaignDelay, Candidacy};
 use crate::commit_monitor::{CommitMonitor, Fault, Indexes, may_have_blocked, others_are_quorum};
 use crate::delivery::Delivery;
-use crate::forwarded::Forwarded;
+use crate::forwarded::{self, Forwarded};
+use crate::inflight::Inflight;
 use crate::log::Log;
 use crate::logger::logger;
 use crate::outbox::coalesce;
@@ -57,6 +58,7 @@ pub struct RaftNode {
     delivery: Delivery,
     ack_dedup: AckDedup,
     probes: Probes,
+    inflight: Inflight,
     forwarded: Forwarded,
     reads: Reads,
     /// See [`Config::tick`].
@@ -147,6 +149,7 @@ impl RaftNode {
             delivery: Delivery::new(applied),
             ack_dedup: AckDedup::default(),
             probes: Probes::default(),
+            inflight: Inflight::default(),
             forwarded: Forwarded::new(u64::from(read_timeout_ticks)),
             reads: Reads::new(
                 first_context,
@@ -554,6 +557,13 @@ impl RaftNode {
         if message.msg_type == i32::from(MessageType::MsgProp) {
             return self.on_forwarded(message, effects);
         }
+        if message.msg_type == i32::from(MessageType::MsgUnreachable) {
+            effects.declined.extend(forwarded::tags(&message));
+            return Ok(());
+        }
+        if message.msg_type == i32::from(MessageType::MsgAppResp) {
+            self.inflight.before_acknowledgement(&mut self.raw.raft, message.from);
+        }
         let committed = (rejects_vote(&message) && message.log_term > 0)
             .then_some((message.commit, message.log_term));
         self.step_inner(message)?;
@@ -589,6 +599,17 @@ impl RaftNode {
     // ---- proposals of peers ----
 
     fn on_forwarded(&mut self, message: Message, effects: &mut Effects) -> Result<(), Refusal> {
+        let from = message.from;
+        let tags = forwarded::tags(&message);
+        let result = self.take_forwarded(message, effects);
+        if matches!(result, Err(Refusal::NotNow(_))) {
+            forwarded::decline(self.raw.raft.id, from, tags, effects);
+        }
+        result
+    }
+
+    /// After an error, no entry of the message is appended, queued or sent on.
+    fn take_forwarded(&mut self, message: Message, effects: &mut Effects) -> Result<(), Refusal> {
         let routed = self.forwarded.route(&self.raw.raft, message, self.now, effects)?;
         let Some(mut message) = routed else {
             return Ok(());
@@ -746,7 +767,7 @@ impl RaftNode {
                 msg_type: MessageType::MsgProp.into(),
                 from: id,
                 to: leader,
-                entries: batch.entries,
+                entries: batch.into_forwarded(),
                 ..Message::default()
             }),
             _ => batch.drop(&DropReason::NoLeader, effects),
@@ -935,6 +956,7 @@ impl RaftNode {
                 self.writes.on_ready(&mut self.raw, ready, snapshot, is_removed, effects);
             self.delivery.deliver(committed, self.writes.durable_commit(), effects);
         }
+        self.inflight.adjust(&mut self.raw.raft, &effects.messages[first_new..]);
         coalesce(&mut effects.messages, first_new, MESSAGE_BYTES_MAX);
     }
 

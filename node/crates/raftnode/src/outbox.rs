@@ -42,7 +42,8 @@ pub(crate) fn coalesce(messages: &mut Vec<Message>, first: usize, max_bytes: u64
     }
 }
 
-fn bytes_of(message: &Message) -> u64 {
+/// The size of the data of all entries.
+pub(crate) fn bytes_of(message: &Message) -> u64 {
     message.entries.iter().map(|entry| entry.data.len() as u64).sum()
 }
 

@@ -42,6 +42,14 @@ impl Batch {
         }
     }
 
+    /// Returns the entries for the leader, with their tags; see `forwarded.rs`.
+    pub(crate) fn into_forwarded(mut self) -> Vec<Entry> {
+        for (entry, proposal) in self.entries.iter_mut().zip(&self.proposals) {
+            entry.index = proposal.tag;
+        }
+        self.entries
+    }
+
     /// Returns all proposals to the caller of the turn.
     pub(crate) fn drop(self, reason: &DropReason, effects: &mut Effects) {
         for proposal in self.proposals {

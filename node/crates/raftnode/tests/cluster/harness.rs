@@ -166,6 +166,7 @@ pub(crate) struct Node {
     pub stopped: Option<Stop>,
     pub refused: Vec<String>,
     pub dropped: Vec<Dropped>,
+    pub declined: Vec<u64>,
     pub fetches: u64,
     pub seed: u64,
 }
@@ -204,6 +205,7 @@ impl Node {
             stopped: None,
             refused: Vec::new(),
             dropped: Vec::new(),
+            declined: Vec::new(),
             fetches: 0,
             seed,
         }
@@ -500,6 +502,7 @@ impl Cluster {
                 Err(error) => trace.push(format!("n{id} read failed: {error}")),
             }
         }
+        node.declined.extend(effects.declined);
         for dropped in effects.dropped {
             trace.push(format!("n{id} drops proposal: {}", dropped.reason));
             node.dropped.push(dropped);

@@ -6,6 +6,7 @@ mod blocked;
 mod damage;
 mod harness;
 mod node;
+mod overload;
 mod reads;
 mod script;
 mod snapshots;

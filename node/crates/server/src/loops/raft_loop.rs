@@ -338,6 +338,9 @@ impl RaftLoop {
                 self.reject(dropped.tag, &dropped.reason);
             }
         }
+        for tag in effects.declined.drain(..) {
+            self.reject(tag, &DropReason::TooManyUnapplied);
+        }
         for peer in effects.snapshots_wanted.drain(..) {
             self.background.make_snapshot(peer);
         }
