@@ -3,7 +3,8 @@
 //! The log cannot be reordered, so a write waits for all that were proposed before it. Each member
 //! therefore proposes only as much as the cluster applies within a short time. Small and large writes
 //! have a lane each, so a small one never waits for a turn behind a large one. Within a lane, flows
-//! take turns by their bytes (self-clocked fair queuing).
+//! take turns by their bytes (self-clocked fair queuing). The first waiting write of a flow queues in
+//! the flow of its folder, so a client gains nothing by giving each key a prefix of its own.
 //!
 //! A proposal can be lost, and its client can leave. So a write that is applied also ends the turns
 //! before it, and a lane in which nothing moves sends one write more.
@@ -11,6 +12,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
+
+use usage::prefix;
 
 use crate::WAIT_MAX;
 
@@ -37,7 +40,11 @@ const SHARED_MEMORY: Duration = Duration::from_secs(10);
 
 /// The writes of one user to one prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Flow(u64);
+pub struct Flow {
+    prefix: u64,
+    /// The same for the first folder.
+    folder: u64,
+}
 
 /// The permission to propose one write.
 #[derive(Debug)]
@@ -82,14 +89,21 @@ struct Lane<T> {
     proposed_bytes: u64,
     moved_at: Duration,
     waiting: BTreeMap<Order, Waiter<T>>,
-    /// For each flow with waiting writes: their count, and the virtual time of the last one.
-    flows: BTreeMap<Flow, (usize, u64)>,
+    /// The waiting writes of each prefix.
+    prefixes: Backlogs,
+    /// For each folder, those that were the first of their prefix.
+    folders: Backlogs,
     virtual_time: u64,
 }
+
+/// The count of some waiting writes, and the virtual time of the last one.
+#[derive(Debug, Default)]
+struct Backlogs(BTreeMap<u64, (usize, u64)>);
 
 #[derive(Debug)]
 struct Waiter<T> {
     flow: Flow,
+    is_first: bool,
     bytes: u64,
     waker: T,
 }
@@ -97,9 +111,16 @@ struct Waiter<T> {
 impl Flow {
     /// The flow of a user's write. Flows whose hashes collide only share their turns.
     pub fn of(user: &str, key: &[u8]) -> Flow {
-        let mut hasher = DefaultHasher::new();
-        (user, usage::prefix::of(key)).hash(&mut hasher);
-        Flow(hasher.finish())
+        let hash = |name: &[u8]| {
+            let mut hasher = DefaultHasher::new();
+            (user, name).hash(&mut hasher);
+            hasher.finish()
+        };
+        let name = prefix::of(key);
+        let prefix = hash(name);
+        // Kubernetes has few resource types, and each deserves its own turns.
+        let is_type = key.starts_with(prefix::KUBERNETES.as_bytes());
+        Flow { prefix, folder: if is_type { prefix } else { hash(prefix::folders(name, 1)) } }
     }
 }
 
@@ -131,11 +152,15 @@ impl<T> Window<T> {
     pub fn wait(&mut self, flow: Flow, bytes: u64, waker: T) -> Place {
         self.last_number += 1;
         let lane = &mut self.lanes[lane_of(bytes)];
-        let (count, last) = lane.flows.entry(flow).or_default();
-        *count += 1;
-        *last = lane.virtual_time.max(*last) + bytes;
-        let order = (*last, self.last_number);
-        lane.waiting.insert(order, Waiter { flow, bytes, waker });
+        let is_first = !lane.prefixes.contains(flow.prefix);
+        let end = if is_first {
+            let end = lane.folders.push(flow.folder, lane.virtual_time, bytes);
+            lane.prefixes.push(flow.prefix, end, 0)
+        } else {
+            lane.prefixes.push(flow.prefix, lane.virtual_time, bytes)
+        };
+        let order = (end, self.last_number);
+        lane.waiting.insert(order, Waiter { flow, is_first, bytes, waker });
         Place { lane: lane_of(bytes), order }
     }
 
@@ -149,7 +174,7 @@ impl<T> Window<T> {
         let is_ready = |lane: &&mut Lane<T>| !lane.waiting.is_empty() && lane.has_room(now);
         let lane = self.lanes.iter_mut().find(is_ready)?;
         let order = *lane.waiting.first_key_value()?.0;
-        let Waiter { flow, bytes, waker } = lane.remove(order)?;
+        let Waiter { flow, bytes, waker, .. } = lane.remove(order)?;
         lane.virtual_time = order.0;
         Some((waker, self.begin(now, flow, bytes)))
     }
@@ -160,7 +185,9 @@ impl<T> Window<T> {
             self.moves_since = now;
         }
         let previous = self.applied.replace((now, turn.flow));
-        let is_flooding = self.lanes.iter().any(|lane| lane.flows.contains_key(&turn.flow));
+        let is_flooding = self.lanes.iter().any(|lane| {
+            lane.prefixes.contains(turn.flow.prefix) || lane.folders.contains(turn.flow.folder)
+        });
         if !is_flooding && previous.is_some_and(|(_, flow)| flow != turn.flow) {
             self.shared_at = Some(now);
         }
@@ -225,7 +252,8 @@ impl<T> Lane<T> {
             proposed_bytes: 0,
             moved_at: Duration::ZERO,
             waiting: BTreeMap::new(),
-            flows: BTreeMap::new(),
+            prefixes: Backlogs::default(),
+            folders: Backlogs::default(),
             virtual_time: 0,
         }
     }
@@ -237,12 +265,33 @@ impl<T> Lane<T> {
 
     fn remove(&mut self, order: Order) -> Option<Waiter<T>> {
         let waiter = self.waiting.remove(&order)?;
-        let (count, _) = self.flows.get_mut(&waiter.flow)?;
-        *count -= 1;
-        if *count == 0 {
-            self.flows.remove(&waiter.flow);
+        self.prefixes.pop(waiter.flow.prefix);
+        if waiter.is_first {
+            self.folders.pop(waiter.flow.folder);
         }
         Some(waiter)
+    }
+}
+
+impl Backlogs {
+    fn contains(&self, name: u64) -> bool {
+        self.0.contains_key(&name)
+    }
+
+    /// Adds a write that begins at `earliest` or after the last one, and returns when it ends.
+    fn push(&mut self, name: u64, earliest: u64, bytes: u64) -> u64 {
+        let (count, last) = self.0.entry(name).or_default();
+        *count += 1;
+        *last = earliest.max(*last) + bytes;
+        *last
+    }
+
+    fn pop(&mut self, name: u64) {
+        let Some((count, _)) = self.0.get_mut(&name) else { return };
+        *count -= 1;
+        if *count == 0 {
+            self.0.remove(&name);
+        }
     }
 }
 

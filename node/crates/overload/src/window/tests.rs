@@ -3,8 +3,8 @@ use proptest::prelude::*;
 use super::*;
 
 const MIB: u64 = 1 << 20;
-const FLOOD: Flow = Flow(1);
-const OTHER: Flow = Flow(2);
+const FLOOD: Flow = Flow { prefix: 1, folder: 1 };
+const OTHER: Flow = Flow { prefix: 2, folder: 2 };
 
 fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
@@ -69,6 +69,17 @@ fn flows_get_equal_bytes_whatever_their_clients_and_sizes() {
 }
 
 #[test]
+fn a_flood_delays_no_other_folder_by_many_prefixes_and_not_its_own_folder_by_one() {
+    for (flood, other) in [("/sessions/#/state", "/app/users/1"), ("/app/logs/#", "/app/users/1")] {
+        let flow = |key: &str| Flow::of("", key.as_bytes());
+        let mut clients = vec![(flow(other), MIB)];
+        clients.extend((0..200).map(|id| (flow(&flood.replace('#', &id.to_string())), MIB)));
+        let (count, longest) = run(&clients, 100_000, 1)[0];
+        assert!(count > 0 && longest < ms(150), "{flood}: {count}, {longest:?}");
+    }
+}
+
+#[test]
 fn a_lost_proposal_blocks_its_lane_only_for_a_moment() {
     let mut window = Window::default();
     let _lost = window.enter(ms(0), FLOOD, MIB).unwrap();
@@ -92,7 +103,7 @@ fn a_write_that_leaves_or_fails_gives_its_place_to_the_next() {
     window.leave(left);
     window.failed(&turn);
     assert_eq!(window.next(ms(1)).unwrap().0, "stayed");
-    assert!(window.lanes[1].flows.is_empty());
+    assert!(window.lanes[1].prefixes.0.is_empty() && window.lanes[1].folders.0.is_empty());
 }
 
 #[test]

@@ -95,7 +95,10 @@ fn log_changes(before: &[(Vec<u8>, Stage)], now: &[(Vec<u8>, Stage)]) {
                 "a prefix has nearly filled the database, and most of its writes are refused; stop its client, then delete keys and compact"
             ),
             Stage::OverBudget => {
-                tracing::warn!(prefix, "a prefix has reached its budget, and accepts no new keys");
+                tracing::warn!(
+                    prefix,
+                    "a prefix has reached its budget, and accepts no new keys; delete keys, or raise it in --prefix-budgets"
+                );
             }
         }
     }

@@ -11,8 +11,12 @@ use overload::{Flow, Place, Stage, Turn, Window};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::member::Member;
+use crate::loops::raft_client::Reply;
+use crate::member::{Member, was_applied};
 use crate::state::space::Put;
+
+/// The text of the error stays etcd's, because clients compare it.
+const SHED_REASON: &str = "the write has waited behind more writes than the cluster applies in a second; repeat it later, and find the busiest client with `quorate top`";
 
 /// The window, in which a write waits for a message with its turn.
 pub(crate) type Turns = Mutex<Window<oneshot::Sender<Turn>>>;
@@ -66,8 +70,34 @@ impl Member {
         Admission::Pending(Write { flow, bytes, puts })
     }
 
+    /// Begins the proposal of a write when it is admitted. If the cluster is stalled, the wait counts
+    /// for its timeout. Otherwise it does not, because load must not cause `Unavailable`.
+    pub(super) async fn in_turn(
+        &self,
+        write: Write,
+        proposal: impl Future<Output = Reply>,
+    ) -> Reply {
+        let deadline = tokio::time::Instant::now() + self.config.raft.request_timeout();
+        let turn = self.admit_write(write).await?;
+        let is_stalled = || self.turns.lock().is_stalled(self.started.elapsed());
+        let stalled = async {
+            // A write that has hardly waited gets the more exact error of its own timeout.
+            tokio::time::sleep_until(deadline + overload::POLL_INTERVAL).await;
+            while !is_stalled() {
+                tokio::time::sleep(overload::POLL_INTERVAL).await;
+            }
+        };
+        let reply = tokio::select! {
+            biased;
+            reply = proposal => reply,
+            () = stalled => Err(api::Error::Timeout),
+        };
+        self.end_turn(&turn, was_applied(&reply));
+        reply
+    }
+
     /// Applies the limits of the write's prefixes, and waits for room in the window.
-    pub(super) async fn admit_write(&self, write: Write) -> Result<Turn, api::Error> {
+    async fn admit_write(&self, write: Write) -> Result<Turn, api::Error> {
         let is_paced = self.pace(&write).await?;
         let now = self.started.elapsed();
         if let Some(turn) = self.turns.lock().enter(now, write.flow, write.bytes) {
@@ -132,7 +162,7 @@ impl Member {
             // Never `Unavailable` for load, after which clients would repeat the request at once.
             if is_late || is_shed {
                 self.stats.writes_shed.inc();
-                return Err(api::Error::TooManyRequests);
+                return Err(api::Error::TooManyRequests.with_reason(SHED_REASON));
             }
             if let Ok(turn) = tokio::time::timeout(overload::POLL_INTERVAL, &mut receiver).await {
                 return turn.map_err(|_| api::Error::Stopped);

@@ -149,12 +149,13 @@ impl Member {
         let request_type = apply::request_type(&request);
         let reply = raft_client.propose(request, self.config.requests.max_request_bytes);
         async move {
+            let reply = self.timed(request_type, reply);
             let turn = match admission? {
                 Admission::Granted(turn) => turn,
                 // Boxed, so that the tasks of other writes stay small.
-                Admission::Pending(write) => Some(Box::pin(self.admit_write(write)).await?),
+                Admission::Pending(write) => return Box::pin(self.in_turn(write, reply)).await,
             };
-            let reply = self.timed(request_type, reply).await;
+            let reply = reply.await;
             if let Some(turn) = turn {
                 self.end_turn(&turn, was_applied(&reply));
             }
