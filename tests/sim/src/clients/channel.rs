@@ -67,9 +67,7 @@ impl Channel {
         if reply.is_err() && world.cluster.borrow().nodes[&machine].is_lost {
             reply = Err(Error::Stopped);
         }
-        // Of any member, because a sick one relays the call to a peer, and returns its error.
-        let was_damaged =
-            world.cluster.borrow().nodes.values().any(|node| node.damage.has_occurred);
+        let was_damaged = world.cluster.borrow().nodes[&machine].damage.has_occurred;
         if reply == Err(Error::Damaged) && !was_damaged {
             world.violate("repairs", format!("n{machine} returns damage that no fault has caused"));
         }

@@ -267,10 +267,14 @@ fn revision_of(response: &[u8]) -> Option<i64> {
 }
 
 fn passed_on(next: Result<Option<Bytes>, Failure>) -> Result<Option<Bytes>, Status> {
-    next.map_err(|Failure { code, message, reason }| Status {
-        code: api::Code::from_number(code.cast_signed()),
-        message,
-        reason,
+    next.map_err(|Failure { code, message, reason }| {
+        // Its text is about "this member", and would have the wrong one replaced.
+        if message == api::Error::Damaged.text() {
+            let reason =
+                "this member is sick, and the peer to which it has relayed the call is damaged";
+            return api::Error::TimeoutDueToConnectionLost.with_reason(reason).into();
+        }
+        Status { code: api::Code::from_number(code.cast_signed()), message, reason }
     })
 }
 
