@@ -28,6 +28,7 @@ mod logs;
 mod members;
 mod model;
 mod operator;
+mod overload;
 mod patience;
 mod promptness;
 mod properties;
@@ -83,6 +84,8 @@ pub enum Breakage {
     NoWithdrawal,
     /// A member whose disk hangs has `--auto-withdraw=false`.
     NoRelay,
+    /// A client runs away, and the members have `--auto-limit=false`.
+    NoLimit,
 }
 
 #[derive(Debug, Clone, Copy, Default)]

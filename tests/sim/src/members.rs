@@ -239,7 +239,11 @@ fn command(world: &World, machine: MachineId) -> Command {
         format!("--initial-cluster-state={}", if is_founder { "new" } else { "existing" }),
         format!("--quota-backend-bytes={}", settings.quota_bytes.unwrap_or(0)),
         // With a limit, the workload of space would rarely reach the alarm.
-        format!("--auto-limit={}", settings.quota_bytes != Some(SMALL_QUOTA_BYTES)),
+        format!(
+            "--auto-limit={}",
+            settings.quota_bytes != Some(SMALL_QUOTA_BYTES)
+                && world.options.breakage != Breakage::NoLimit
+        ),
         "--max-learners=8".to_owned(),
         "--bcrypt-cost=4".to_owned(),
     ];

@@ -54,7 +54,8 @@ pub(crate) async fn run(world: Rc<World>) {
         doubts_until_us: 0,
         doubtful_removals: Vec::new(),
     };
-    let mut next_us = 4 * SECOND_US + world.between(0..world.settings.change_gap_us);
+    let mut next_us = (4 * SECOND_US).max(world.settings.calm_until_us())
+        + world.between(0..world.settings.change_gap_us);
     loop {
         world.sleep(PAUSE_US).await;
         let membership = membership(&world);

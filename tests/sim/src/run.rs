@@ -10,8 +10,8 @@ use crate::subject::Subject;
 use crate::violation::Checked;
 use crate::world::World;
 use crate::{
-    MILLISECOND_US, Options, clients, faults, healing, liveness, members, operator, repairs,
-    withdrawal,
+    MILLISECOND_US, Options, clients, faults, healing, liveness, members, operator, overload,
+    repairs, withdrawal,
 };
 
 /// Runs one seed.
@@ -36,6 +36,7 @@ pub fn run(subject: &Rc<Subject>, seed: u64, options: Options) -> Result<Report,
     clients::start(&world);
     faults::start(&world);
     world.spawn(operator::run(world.clone()));
+    world.spawn(overload::run(world.clone()));
     world.spawn(liveness::run(world.clone()));
     world.spawn(withdrawal::run(world.clone()));
     world.spawn(withdrawal::check_relay(world.clone()));

@@ -5,7 +5,8 @@
 
 use platform::{Rng, SeededRng};
 
-use crate::{Breakage, MILLISECOND_US, SECOND_US};
+use crate::overload::{self, Overload};
+use crate::{Breakage, MILLISECOND_US, Options, SECOND_US};
 
 /// The clock of a machine is off by at most this many millionths.
 pub(crate) const DRIFT_PPM_MAX: u64 = 10_000;
@@ -96,13 +97,15 @@ pub(crate) struct Settings {
     pub quota_bytes: Option<u64>,
     /// `GOMEMLIMIT`
     pub memory: &'static str,
+    pub overload: Option<Overload>,
     pub flags: Vec<(&'static str, &'static str)>,
     pub limits: Vec<(&'static str, u64)>,
 }
 
 impl Settings {
-    /// Draws the settings, except those that the breakage needs.
-    pub(crate) fn draw(rng: &mut SeededRng, breakage: Breakage) -> Settings {
+    /// Draws the settings, except those that the breakage or the overload needs.
+    pub(crate) fn draw(rng: &mut SeededRng, seed: u64, options: Options) -> Settings {
+        let breakage = options.breakage;
         let mut settings = Settings {
             members: pick(rng, &[1, 3, 3, 3, 3, 3, 3, 5]),
             keys: pick(rng, &[6, 12, 40]),
@@ -117,6 +120,7 @@ impl Settings {
             delay_us: pick(rng, &[100, 1_000, 10_000]),
             quota_bytes: pick(rng, &[None, None, Some(SMALL_QUOTA_BYTES), Some(384 << 10)]),
             memory: pick(rng, &["4GiB", "4GiB", SHORT_MEMORY]),
+            overload: Overload::of(seed, options),
             flags: draw_some(rng, FLAGS),
             limits: draw_some(rng, LIMITS),
         };
@@ -131,7 +135,22 @@ impl Settings {
         if matches!(breakage, Breakage::NoWithdrawal | Breakage::NoRelay) {
             settings.flags.push(("auto-withdraw", "false"));
         }
+        if let Some(kind) = settings.overload {
+            settings.quota_bytes = (kind == Overload::Runaway).then_some(overload::QUOTA_BYTES);
+            // These would have a member delay or reject anybody, whatever the others write.
+            settings.has_users = false;
+            settings.memory = "4GiB";
+            settings.stall_us = settings.stall_us.min(3 * MILLISECOND_US);
+            let kept = ["wal::", "mvcc::", "rpc::"];
+            settings.limits.retain(|(name, _)| kept.iter().any(|start| name.starts_with(start)));
+            settings.flags.retain(|(name, _)| !name.starts_with("compaction-"));
+        }
         settings
+    }
+
+    /// Until then there is neither a fault nor a change of the membership.
+    pub(crate) fn calm_until_us(&self) -> u64 {
+        self.overload.map_or(0, |_| overload::TO_US)
     }
 
     /// Whether each member reads all of its database several times in a run.

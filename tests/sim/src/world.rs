@@ -54,7 +54,7 @@ impl World {
     pub(crate) fn new(subject: Rc<Subject>, kernel: Kernel, seed: u64, options: Options) -> World {
         // Not the kernel's sequence of numbers.
         let mut rng = SeededRng::new(SeededRng::new(seed).next_u64());
-        let settings = Settings::draw(&mut rng, options.breakage);
+        let settings = Settings::draw(&mut rng, seed, options);
         World {
             subject,
             options,

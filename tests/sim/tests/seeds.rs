@@ -6,7 +6,8 @@ use std::rc::Rc;
 
 use sim::{Breakage, Options, Report, Scenario, Subject, run};
 
-/// Seeds of `make test`. `QUORATE_SEED_FIRST` selects others, and `QUORATE_SEEDS` another number.
+/// Seeds of `make test`, which begin with a runaway and with a flood.
+/// `QUORATE_SEED_FIRST` selects others, and `QUORATE_SEEDS` another number.
 const SEEDS: u64 = 2;
 
 /// Any change of the member changes what a seed does, so a deliberate fault gets several.
@@ -71,6 +72,7 @@ fn deliberate_faults_violate_their_properties() {
     detects(Breakage::Stuck, &["liveness"], &[]);
     detects(Breakage::NoWithdrawal, &["withdrawal"], &[]);
     detects(Breakage::NoRelay, &["relay"], &["withdrawal"]);
+    detects(Breakage::NoLimit, &["fairness"], &[]);
 }
 
 fn subject() -> Rc<Subject> {

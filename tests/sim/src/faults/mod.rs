@@ -166,7 +166,7 @@ fn draw_kinds(world: &World) -> Vec<Fault> {
 
 async fn cause_faults(world: Rc<World>) {
     let faults = draw_kinds(&world);
-    world.sleep(FAULTS_FROM_US).await;
+    world.sleep(FAULTS_FROM_US.max(world.settings.calm_until_us())).await;
     loop {
         let gap_us = world.between(0..world.settings.fault_gap_us);
         let mut target = None;
@@ -191,7 +191,8 @@ async fn cause_faults(world: Rc<World>) {
 
 /// Sometimes strikes a member in one of the short steps that its log announces.
 pub(crate) fn on_log_line(world: &Rc<World>, machine: MachineId, line: &str) {
-    if world.has_faults() && STEPS.iter().any(|step| line.contains(step)) && world.one_in(5) {
+    let may_strike = world.has_faults() && world.now_us() >= world.settings.calm_until_us();
+    if may_strike && STEPS.iter().any(|step| line.contains(step)) && world.one_in(5) {
         world.spawn(strike_soon(world.clone(), machine));
     }
 }

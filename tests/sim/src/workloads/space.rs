@@ -93,7 +93,7 @@ impl Space {
             self.plan.extend([Step::Delete, Step::Compact]);
             self.plan.extend(members.clone().map(|member| Step::Defragment(Some(member))));
             self.plan.extend(members.map(Step::Disarm));
-        } else if context.now_us < FAULTS_TO_US {
+        } else if (context.settings.calm_until_us()..FAULTS_TO_US).contains(&context.now_us) {
             match context.rng.below(20) {
                 0 | 1 => self.plan.push_back(Step::Delete),
                 2..4 => self.plan.push_back(Step::Defragment(None)),
