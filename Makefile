@@ -18,10 +18,10 @@
 #                 random walks through memberships, with kills and cut links; AT_ONCE=2, TIME_S=200 for one walk
 #   make test-profiles
 #                 the tests of CPU profiles with the release program, which has debug information
-#   make bench    comparison with etcd; ARGS="--quick" is passed to `bench-etcd compare`
+#   make bench    comparison with etcd, also next to runaways and floods; ARGS="--quick" runs only `bench-etcd compare`
 #   make bench-size
-#                 starts, maintenance under load with 2.8 GB, and many watchers, next to etcd; ARGS="--keys 500000";
-#                 ARGS="--only overload" for a runaway, floods and a quiet store
+#                 starts, maintenance under load with 2.8 GB, and many watchers, next to etcd (ARGS="--keys 500000"), and
+#                 each call and command at two sizes; ARGS="--only cluster" for three members of 8 GB
 #   make bench-operator
 #                 the operator: time to Ready, write outages, API requests, memory; ARGS="--quick", ARGS="--only many --json"
 #   make bench-faults
@@ -128,6 +128,7 @@ bench: need-rust tools
 	$(BUILD_RELEASE) --bin quorate --bin bench-etcd
 	@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" exec $(TARGET)/release/bench-etcd compare \
 		$(if $(filter all,$(QUORATE_TESTS)),--no-skip) $(ARGS)
+	$(if $(ARGS),,@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" $(TARGET)/release/bench-etcd size --only overload)
 
 bench-size: need-rust tools
 	$(BUILD_RELEASE) --bin quorate --bin bench-etcd

@@ -115,7 +115,8 @@ cargo xtask COMMAND
 
   tools [NAME..]  build etcd and its tools, kube-apiserver, kube-controller-manager, kubectl and helm into the
                   user's cache and link them in target/tools (= make tools). Names: etcd, benchmark, history,
-                  kubetraffic, etcd-common, kube, helm, kubeload; built only if named: kube-node, containerd, coredns,
+                  kubetraffic, overload, etcd-common, kube, helm, kubeload;
+                  built only if named: kube-node, containerd, coredns,
                   applications, postgresql, jetcd, etcd-client, patroni-3.0, patroni-4.1, release-a0263612,
                   and those with the name of a long suite;
                   --core and --large select the tools of these tiers of `ci`

@@ -203,6 +203,19 @@ const TOOLSETS: &[Toolset] = &[
             version: None,
         }],
     },
+    // Runaways and floods from etcd's Go client, for `make bench`.
+    Toolset {
+        name: "overload",
+        module: "tests/tools/go-clients",
+        sources: &["overload"],
+        link_flags: "",
+        programs: &[Program {
+            name: "overload",
+            package: "./overload",
+            kind: Kind::Main,
+            version: None,
+        }],
+    },
     // Generates certificates and keys, and gives Go's verdict on them.
     Toolset {
         name: "certificates",

@@ -37,6 +37,7 @@ use clap::Args;
 use clap::builder::PossibleValue;
 use local::cluster;
 
+pub(crate) use control_plane::ControlPlane;
 use measure::{Memory, Sample};
 use mode::Mode;
 use rows::{ROWS, Row};

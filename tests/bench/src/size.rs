@@ -6,6 +6,9 @@
 //! cache. `docs/reference/large-databases.md` has the figures.
 
 mod backup;
+mod cluster;
+mod device;
+mod growth;
 mod large;
 mod many;
 mod overload;
@@ -51,12 +54,18 @@ pub(crate) struct Flags {
     /// Number of watchers and of listed keys; there are a tenth as many leases
     #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = cli::number(100..=10_000_000_u64))]
     many: u64,
+    /// Size of each member in the part `cluster`
+    #[arg(long, value_name = "GB", default_value_t = 8.0, value_parser = cli::number(0.01..=1000.0))]
+    cluster_gb: f64,
+    /// Of the part `overload`, only the cases whose names begin with this, such as `flood`
+    #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
+    case: String,
     /// The parts to run
     #[arg(
         long,
         value_name = "PART",
         value_delimiter = ',',
-        default_value = "starts,maintenance,many"
+        default_value = "starts,maintenance,many,growth"
     )]
     only: Vec<Part>,
     /// Measure only Quorate
@@ -92,6 +101,10 @@ enum Part {
     Many,
     /// A runaway, floods and a quiet store, always with three members
     Overload,
+    /// Each call and command with a tenth of --many keys, and with all
+    Growth,
+    /// Three members with --cluster-gb of Pods and their history; needs five times that much disk
+    Cluster,
 }
 
 #[derive(Debug)]
@@ -129,7 +142,8 @@ pub(crate) fn main(flags: &Flags) -> Result<()> {
     for (name, value) in machine(&dir) {
         writeln!(text, "{name}: {value}")?;
     }
-    writeln!(text, "\n{:56}{:>9}{:>9}{:>8}  goal", "", "quorate", "etcd", "ratio")?;
+    writeln!(text, "\n{:62}{:>9}{:>9}{:>8}  goal", "", "quorate", "etcd", "ratio")?;
+    ensure!(!own.is_empty(), "--case={} selects nothing that can run", flags.case);
     let mut failures = Vec::new();
     for figure in &own {
         let theirs = theirs.iter().find(|other| other.name == figure.name).map(|other| other.value);
@@ -161,9 +175,20 @@ fn measure(flags: &Flags, side: Side, program: &Path, dir: &Path) -> Result<Vec<
         }
     }
     if wants(Part::Overload) {
-        for (quota_bytes, case) in overload::CASES {
-            figures.extend(case(&Store::create(side, program, flags, dir, 3, quota_bytes)?)?);
+        for (name, quota_bytes, case) in overload::CASES {
+            if name.starts_with(&flags.case) {
+                let mut store = Store::create(side, program, flags, dir, 3, quota_bytes)?;
+                store.announce(name);
+                figures.extend(case(&mut store)?);
+            }
         }
+    }
+    if wants(Part::Growth) {
+        figures.extend(growth::run(flags, &store)?);
+    }
+    if wants(Part::Cluster) {
+        let store = Store::create(side, program, flags, dir, 3, 1 << 40)?;
+        figures.extend(cluster::run(&store, flags)?);
     }
     Ok(figures)
 }
@@ -196,7 +221,7 @@ impl Figure {
             _ => String::new(),
         };
         format!(
-            "{:56}{:>9}{:>9}{:>8}  {goal}",
+            "{:62}{:>9}{:>9}{:>8}  {goal}",
             self.name,
             cell(self.value),
             theirs.map_or_else(String::new, cell),

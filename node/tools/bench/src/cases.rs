@@ -242,7 +242,7 @@ fn put(flags: &Put, plan: &Plan, show: bool) -> Result<Outcome> {
             let key = STANDARD.encode(key(number));
             format!(r#"{{"key":"{key}","value":"{value}"}}"#).into()
         };
-        return gateway::run(plan, "put", body, show);
+        return gateway::post(plan, "put", "kv/put", body, show);
     }
     let mut next =
         |number, _client| Call { method: 0, kind: 0, request: put_request(key(number), &value) };
@@ -268,7 +268,7 @@ fn range(flags: &Range, plan: &Plan, show: bool) -> Result<Outcome> {
             fields.retain(|_, value| *value != "" && *value != 0 && *value != false);
         }
         let body = Bytes::from(fields.to_string());
-        return gateway::run(plan, "range", |_| body.clone(), show);
+        return gateway::post(plan, "range", "kv/range", |_| body.clone(), show);
     }
     let request = framed(&RangeRequest {
         key: Bytes::copy_from_slice(flags.key.as_bytes()),

@@ -15,10 +15,11 @@ use serde_json::Value;
 
 use crate::load::{self, Access, Client, Done, Outcome, Plan, REOPEN_PAUSE};
 
-/// Posts to `/v3/kv/NAME`; `body` returns the JSON of the request with a number.
-pub(crate) fn run(
+/// Posts to `/v3/PATH`; `body` returns the JSON of the request with a number.
+pub fn post(
     plan: &Plan,
     name: &'static str,
+    path: &str,
     body: impl FnMut(u64) -> Bytes,
     show: bool,
 ) -> Result<Outcome> {
@@ -28,7 +29,7 @@ pub(crate) fn run(
     load::runtime()?.block_on(async {
         let mut heads = Vec::new();
         for endpoint in &plan.endpoints {
-            let head = head(access, endpoint, name).await;
+            let head = head(access, endpoint, path).await;
             heads.push((endpoint, head.map_err(|error| Failure::new(endpoint, &error))?));
         }
         let mut clients = Vec::new();
@@ -37,7 +38,7 @@ pub(crate) fn run(
             clients.push(JsonClient {
                 endpoint,
                 access,
-                name,
+                path,
                 head: head.clone(),
                 body: &body,
                 sender: sender.map_err(|error| Failure::new(endpoint, &error))?,
@@ -48,8 +49,8 @@ pub(crate) fn run(
 }
 
 /// The request without its body, with a token of this endpoint if there is a user.
-async fn head(access: &Access, endpoint: &str, name: &str) -> Result<Request<()>, Error> {
-    let mut head = Request::post(format!("/v3/kv/{name}"))
+async fn head(access: &Access, endpoint: &str, path: &str) -> Result<Request<()>, Error> {
+    let mut head = Request::post(format!("/v3/{path}"))
         .header(header::HOST, endpoint.trim_start_matches("https://"))
         .header(header::CONTENT_TYPE, "application/json");
     // Without a user, the endpoint need not serve gRPC.
@@ -79,7 +80,7 @@ async fn open(endpoint: &str, target: &Target) -> Result<SendRequest<Full<Bytes>
 struct JsonClient<'a, B> {
     endpoint: &'a str,
     access: &'a Access,
-    name: &'a str,
+    path: &'a str,
     head: Request<()>,
     body: &'a RefCell<B>,
     sender: SendRequest<Full<Bytes>>,
@@ -108,7 +109,7 @@ impl<B: FnMut(u64) -> Bytes> Client for JsonClient<'_, B> {
 
     async fn reopen(&mut self) {
         let opened = async {
-            self.head = head(self.access, self.endpoint, self.name).await?;
+            self.head = head(self.access, self.endpoint, self.path).await?;
             open(self.endpoint, &self.access.target).await
         };
         match opened.await {

@@ -31,7 +31,7 @@
 mod cases;
 mod common;
 pub mod cpu;
-mod gateway;
+pub mod gateway;
 pub mod kubernetes;
 pub mod load;
 mod lock;

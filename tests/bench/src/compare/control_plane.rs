@@ -27,6 +27,9 @@ const FIRST_OBJECT: &str = "/registry/serviceaccounts/default/default";
 
 /// The two processes. Dropping it kills them.
 pub(crate) struct ControlPlane {
+    /// The address of the API server, and its `--token-auth-file`.
+    pub(crate) url: String,
+    pub(crate) tokens: String,
     processes: Vec<Member>,
     tools: PathBuf,
     dir: PathBuf,
@@ -40,10 +43,17 @@ impl ControlPlane {
         dir: &Path,
         first_port: u16,
         endpoints: &[String],
+        server_flags: &[&str],
     ) -> Result<Self> {
-        let mut this = Self { processes: Vec::new(), tools: tools.to_owned(), dir: dir.to_owned() };
         let port = free_block(first_port, 1)?;
         let server = format!("https://127.0.0.1:{port}");
+        let mut this = Self {
+            url: server.clone(),
+            tokens: String::new(),
+            processes: Vec::new(),
+            tools: tools.to_owned(),
+            dir: dir.to_owned(),
+        };
         let pair = KeyPair::generate()?;
         let public_key = pem::Pem::new("PUBLIC KEY", pair.subject_public_key_info());
         let public_key = this.write("service-account.pub", &pem::encode(&public_key))?;
@@ -64,7 +74,7 @@ impl ControlPlane {
         });
         let kubeconfig = this.write("kubeconfig", &kubeconfig.to_string())?;
 
-        let flags = vec![
+        let mut flags = vec![
             format!("--etcd-servers=http://{}", endpoints.join(",http://")),
             "--bind-address=127.0.0.1".to_owned(),
             format!("--secure-port={port}"),
@@ -78,6 +88,8 @@ impl ControlPlane {
             format!("--service-account-signing-key-file={key}"),
             "--service-cluster-ip-range=10.96.0.0/16".to_owned(),
         ];
+        flags.extend(server_flags.iter().map(|flag| (*flag).to_owned()));
+        this.tokens = tokens;
         this.launch(API_SERVER, flags, async || is_ready(&server).await)?;
         let flags = vec![
             format!("--kubeconfig={kubeconfig}"),

@@ -211,7 +211,7 @@ impl Run<'_> {
         let settings = self.settings;
         let Running { cluster, dir, .. } = running;
         let started =
-            ControlPlane::start(&tools(), &dir.0, settings.base_port, &cluster.endpoints());
+            ControlPlane::start(&tools(), &dir.0, settings.base_port, &cluster.endpoints(), &[]);
         let mut control_plane = started.with_context(|| self.place(row))?;
         let before = Usage::of(cluster)?;
         let start = Instant::now();

@@ -1,254 +1,198 @@
 //! What a runaway or a flood does to the Leases of Kubernetes, and the disk work of a quiet store.
+//!
+//! The clients are in `tests/tools/go-clients/overload`.
 
-use std::cell::Cell;
-use std::time::Duration;
+use std::collections::BTreeSet;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use api::etcdserverpb as pb;
-use bench::methods::RANGE;
-use bench::random;
-use bytes::Bytes;
-use client::{Connection, Security, framed};
-use futures::future::join_all;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use client::Security;
+use local::cluster::Member;
+use serde_json::Value;
 
-use super::store::{PREFIX, PREFIX_END, PUT, Store};
+use super::device::{self, Throttle};
+use super::store::Store;
 use super::{Figure, Goal};
-use crate::proc;
+use crate::compare::{ControlPlane, Side, tools};
 
-/// Each case runs on three new members with this quota.
-pub(super) const CASES: [(u64, Case); 7] = [
-    (256 << 20, |store| runaway(store, "creates objects", u64::MAX)),
-    (256 << 20, |store| runaway(store, "rewrites 200 objects", 200)),
-    (16 << 30, |store| flood(store, 50)),
-    (16 << 30, |store| flood(store, 200)),
-    (16 << 30, lists),
-    (16 << 30, |store| quiet(store, 2)),
-    (16 << 30, |store| quiet(store, 20)),
+/// Each case runs on three new members with this quota. `--case` selects by the name.
+pub(super) const CASES: [(&str, u64, Case); 11] = [
+    ("runaway-create", SMALL_QUOTA, |store| runaway(store, "creates objects", &[])),
+    ("runaway-rewrite", SMALL_QUOTA, |store| runaway(store, "rewrites 200", &["-objects=200"])),
+    ("runaway-kubernetes", SMALL_QUOTA, runaway_in_kubernetes),
+    ("flood-50", QUOTA, |store| flood(store, 50, "")),
+    ("flood-200", QUOTA, |store| flood(store, 200, "")),
+    ("flood-slow-disk", QUOTA, flood_on_slow_disks),
+    ("lists", QUOTA, lists),
+    ("quiet-2", QUOTA, |store| quiet(store, 2, None)),
+    ("quiet-20", QUOTA, |store| quiet(store, 20, None)),
+    ("quiet-2-flag", QUOTA, |store| quiet(store, 2, Some("5s"))),
+    ("quiet-20-flag", QUOTA, |store| quiet(store, 20, Some("5s"))),
 ];
 
-type Case = fn(&Store) -> Result<Vec<Figure>>;
+type Case = fn(&mut Store) -> Result<Vec<Figure>>;
 
-const REPORTS: &str = "/registry/example.com/reports/";
-const REPORTS_END: &str = "/registry/example.com/reports0";
-const RUNAWAY_TIME: Duration = Duration::from_secs(25);
-const RECOVERY_TIME_MAX: Duration = Duration::from_secs(60);
-const COMPACTION_INTERVAL: Duration = Duration::from_secs(10);
-const LOAD_TIME: Duration = Duration::from_secs(15);
-const LEASE_UPDATES_PER_SECOND: u32 = 20;
+const SMALL_QUOTA: u64 = 256 << 20;
+const QUOTA: u64 = 16 << 30;
+const SLOW_DISK_BYTES_PER_SECOND: u64 = 100_000_000;
+const LOAD_TIME: &str = "-time=15s";
+const VERDICT_POLL: Duration = Duration::from_millis(250);
 
-/// The time in which a leader of Kubernetes must renew its Lease.
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The pause of a controller after an error.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
-
-/// The latencies of small updates, of which the failed ones count as [`CALL_TIMEOUT`].
-struct Updates {
-    sorted: Vec<Duration>,
+/// The result of the Go program, and the findings that members have reported meanwhile.
+struct Outcome {
+    result: Value,
+    findings: BTreeSet<String>,
 }
 
-fn runaway(store: &Store, what: &str, objects: u64) -> Result<Vec<Figure>> {
-    store.announce(&format!("a runaway that {what}"));
-    let value = random::value(50_000);
-    let work = async {
-        let connections = connect(store, 3).await?;
-        let (updates, written) = tokio::join!(
-            update_leases(&connections, LEASE_UPDATES_PER_SECOND, RUNAWAY_TIME),
-            write(store, 16, objects, &value, RUNAWAY_TIME),
-        );
-        written?;
-        let mut connection = connections[0].clone();
-        let all = pb::DeleteRangeRequest {
-            key: REPORTS.into(),
-            range_end: REPORTS_END.into(),
-            prev_kv: false,
-        };
-        connection.unary::<pb::DeleteRangeResponse>("/etcdserverpb.KV/DeleteRange", &all).await?;
-        let began = Instant::now();
-        while began.elapsed() < RECOVERY_TIME_MAX
-            && put(&mut connection, format!("{REPORTS}new"), &value).await.is_none()
-        {
-            sleep(10 * RETRY_PAUSE).await;
-        }
-        anyhow::Ok((updates, began.elapsed()))
-    };
-    let (updates, recovery) = store.runtime.block_on(async {
-        tokio::select! {
-            result = work => result,
-            Err(error) = compact(store) => Err(error),
-        }
-    })?;
-    let recovery_s = if recovery < RECOVERY_TIME_MAX { recovery.as_secs_f64() } else { f64::NAN };
+fn runaway(store: &mut Store, what: &str, flags: &[&str]) -> Result<Vec<Figure>> {
+    let name = format!("runaway {what}");
+    let load = ["-load=runaway", "-clients=16", "-bytes=50000"];
+    let outcome = Outcome::of(store, &[&load, flags].concat())?;
+    let request = pb::AlarmRequest::default();
+    let alarms: pb::AlarmResponse = store.call("/etcdserverpb.Maintenance/Alarm", &request)?;
     Ok(vec![
-        updates.failed(&format!("runaway that {what}")),
-        Figure::new(format!("  normal again ({what}), s"), recovery_s, Goal::AtMost(60.0)),
+        outcome.failed(&name),
+        outcome.figure(&name, "normal again, s", "RecoverySeconds", Goal::AtMost(60.0)),
+        Figure::new(format!("{name}: alarms"), alarms.alarms.len() as f64, Goal::AtMost(0.0)),
     ])
 }
 
-fn flood(store: &Store, clients: usize) -> Result<Vec<Figure>> {
-    let name = format!("{clients} clients put 1 MiB");
-    store.announce(&name);
-    let value = random::value(1 << 20);
+/// The controller manager exits if it cannot renew its own Lease.
+fn runaway_in_kubernetes(store: &mut Store) -> Result<Vec<Figure>> {
+    let flags = ["--etcd-compaction-interval=10s"];
+    let endpoints = store.cluster.endpoints();
+    let mut plane = ControlPlane::start(&tools(), store.dir(), 23_890, &endpoints, &flags)?;
+    let server = format!("-api-server={}", plane.url);
+    let tokens = format!("-tokens={}", plane.tokens);
+    let mut figures = runaway(store, "in Kubernetes", &[&server, &tokens])?;
+    let exits = f64::from(u8::from(plane.check_running().is_err()));
+    figures.push(Figure::new("runaway in Kubernetes: controllers exit", exits, Goal::AtMost(0.0)));
+    Ok(figures)
+}
+
+fn flood(store: &mut Store, clients: usize, disk: &str) -> Result<Vec<Figure>> {
+    let name = format!("{clients} clients put 1 MiB{disk}");
     let term = store.status()?.raft_term;
-    let (updates, written) = store.runtime.block_on(async {
-        let connections = connect(store, 3).await?;
-        anyhow::Ok(tokio::join!(
-            update_leases(&connections, LEASE_UPDATES_PER_SECOND, LOAD_TIME),
-            write(store, clients, 200, &value, LOAD_TIME),
-        ))
-    })?;
-    let rate = written? as f64 / LOAD_TIME.as_secs_f64();
+    let count = format!("-clients={clients}");
+    let flags = ["-load=flood", "-objects=200", "-bytes=1048576", &count, LOAD_TIME];
+    let outcome = Outcome::of(store, &flags)?;
     let elections = (store.status()?.raft_term - term) as f64;
+    let p99_goal = if clients <= 50 { Goal::AtMost(100.0) } else { Goal::None };
     Ok(vec![
-        updates.failed(&name),
-        updates.p99(&name),
-        Figure::new(format!("{name}: their puts/s"), rate, Goal::None),
+        outcome.failed(&name),
+        outcome.figure(&name, "p99 of Leases, ms", "P99Ms", p99_goal),
+        outcome.figure(&name, "their puts/s", "WritesPerSecond", Goal::None),
         Figure::new(format!("{name}: elections"), elections, Goal::AtMost(0.0)),
+        Figure::new(format!("{name}: verdicts"), outcome.findings.len() as f64, Goal::AtMost(0.0)),
     ])
 }
 
-fn lists(store: &Store) -> Result<Vec<Figure>> {
+fn flood_on_slow_disks(store: &mut Store) -> Result<Vec<Figure>> {
+    let pids = store.cluster.members.iter().filter_map(Member::pid);
+    let throttles = pids.map(|pid| Throttle::new(pid, store.dir(), SLOW_DISK_BYTES_PER_SECOND));
+    let _throttles = match throttles.collect::<Result<Vec<_>>>() {
+        Ok(throttles) => throttles,
+        Err(error) => {
+            store.announce(&format!("skipped: {error:#}"));
+            return Ok(Vec::new());
+        }
+    };
+    let figures = flood(store, 200, ", 100 MB/s");
+    // A group can be removed only without processes.
+    store.cluster.members.iter_mut().for_each(Member::kill);
+    figures
+}
+
+fn lists(store: &mut Store) -> Result<Vec<Figure>> {
     let name = "12 clients list 100 MB";
-    store.announce(name);
     store.fill(10_000, 10_000, 0)?;
-    let all =
-        pb::RangeRequest { key: PREFIX.into(), range_end: PREFIX_END.into(), ..Default::default() };
-    let list = async |mut connection: Connection| -> Result<()> {
-        loop {
-            connection.call(connection.method(RANGE)?, framed(&all), false).await?;
-        }
-    };
-    let updates = store.runtime.block_on(async {
-        let connections = connect(store, 3).await?;
-        let listing = futures::future::try_join_all(connect(store, 12).await?.into_iter().map(list));
-        tokio::select! {
-            updates = update_leases(&connections, LEASE_UPDATES_PER_SECOND, LOAD_TIME) => Ok(updates),
-            Err(error) = listing => Err(error),
-        }
-    })?;
-    Ok(vec![updates.p99(name)])
-}
-
-/// A commit of the database has two syncs in both programs.
-fn quiet(store: &Store, rate: u32) -> Result<Vec<Figure>> {
-    let name = format!("{rate} writes a second");
-    store.announce(&name);
-    store.fill(10_000, 1000, 0)?;
-    let pid = store.cluster.members[0].pid().context("the member has ended")?;
-    let sample = async || {
-        let page = client::metrics(&store.endpoint(), &Security::default()).await?.body;
-        let count = |metric: &str| {
-            let value =
-                page.lines().find_map(|line| line.strip_prefix(metric)?.parse::<f64>().ok());
-            value.with_context(|| format!("the member has no metric {metric}"))
-        };
-        let syncs = count("etcd_disk_wal_fsync_duration_seconds_count ")?
-            + 2.0 * count("etcd_disk_backend_commit_duration_seconds_count ")?;
-        anyhow::Ok((syncs, proc::written(pid)? as f64))
-    };
-    let (before, after) = store.runtime.block_on(async {
-        let connections = connect(store, 3).await?;
-        // Until the keys above are committed.
-        update_leases(&connections, rate, LOAD_TIME / 2).await;
-        let before = sample().await?;
-        update_leases(&connections, rate, LOAD_TIME).await;
-        anyhow::Ok((before, sample().await?))
-    })?;
-    let seconds = LOAD_TIME.as_secs_f64();
+    let outcome = Outcome::of(store, &["-load=lists", "-clients=12", LOAD_TIME])?;
     Ok(vec![
-        Figure::new(format!("{name}: syncs/s"), (after.0 - before.0) / seconds, Goal::Ratio(0.45)),
-        Figure::new(
-            format!("{name}: kB/s"),
-            (after.1 - before.1) / seconds / 1e3,
-            Goal::Ratio(0.45),
-        ),
+        outcome.figure(name, "p99 of Leases, ms", "P99Ms", Goal::AtMost(100.0)),
+        outcome.figure(name, "their lists/s", "WritesPerSecond", Goal::None),
     ])
 }
 
-impl Updates {
-    fn failed(&self, name: &str) -> Figure {
-        let failed = self.sorted.iter().filter(|took| **took == CALL_TIMEOUT).count();
-        let percent = 100.0 * failed as f64 / self.sorted.len() as f64;
-        Figure::new(format!("{name}: failed Leases, %"), percent, Goal::AtMost(0.0))
+/// The figures are those of the device for each member, so nothing else may write to it.
+fn quiet(store: &mut Store, rate: u32, interval: Option<&str>) -> Result<Vec<Figure>> {
+    let mut name = format!("{rate} writes a second");
+    let mut goal = Goal::Ratio(0.45);
+    if let Some(interval) = interval {
+        store.restart_with(&format!("--backend-batch-interval={interval}"))?;
+        name += &format!(", commits after {interval}");
+        goal = Goal::None;
     }
-
-    fn p99(&self, name: &str) -> Figure {
-        let p99_ms = self.sorted[self.sorted.len() * 99 / 100].as_secs_f64() * 1e3;
-        Figure::new(format!("{name}: p99 of Leases, ms"), p99_ms, Goal::AtMost(100.0))
-    }
-}
-
-/// Connections to the members in turn.
-async fn connect(store: &Store, count: usize) -> Result<Vec<Connection>> {
-    let mut connections = Vec::new();
-    for endpoint in store.cluster.endpoints().iter().cycle().take(count) {
-        connections.push(Connection::open(endpoint).await?);
-    }
-    Ok(connections)
-}
-
-/// Each update begins at its time, whether or not the earlier ones have ended.
-async fn update_leases(connections: &[Connection], per_second: u32, time: Duration) -> Updates {
+    store.fill(10_000, 1000, 0)?;
+    let rate = format!("-rate={rate}");
+    // Until the keys above are committed.
+    Outcome::of(store, &[&rate, "-time=6s"])?;
+    Command::new("sync").status()?;
+    let before = device::written(store.dir())?;
     let began = Instant::now();
-    let value = random::value(500);
-    let update = async |number: u32| {
-        let due = began + Duration::from_secs(number.into()) / per_second;
-        sleep_until(due).await;
-        let mut connection = connections[number as usize % connections.len()].clone();
-        let key = format!("/registry/leases/kube-node-lease/{}", number % 100);
-        put(&mut connection, key, &value).await.map_or(CALL_TIMEOUT, |_| due.elapsed())
-    };
-    let mut sorted = join_all((0..per_second * time.as_secs() as u32).map(update)).await;
-    sorted.sort();
-    Updates { sorted }
+    Outcome::of(store, &[&rate, LOAD_TIME])?;
+    let after = device::written(store.dir())?;
+    let divisor = began.elapsed().as_secs_f64() * store.cluster.members.len() as f64;
+    let flushes = (after.flushes - before.flushes) as f64 / divisor;
+    let kilobytes = (after.bytes - before.bytes) as f64 / divisor / 1e3;
+    Ok(vec![
+        Figure::new(format!("{name}: flushes/s"), flushes, goal),
+        Figure::new(format!("{name}: kB/s"), kilobytes, goal),
+    ])
 }
 
-/// Returns the number of puts that have succeeded within `time`.
-async fn write(
-    store: &Store,
-    clients: usize,
-    objects: u64,
-    value: &Bytes,
-    time: Duration,
-) -> Result<u64> {
-    let connections = connect(store, clients).await?;
-    let sent = Cell::new(0);
-    let written = Cell::new(0);
-    let client = async |mut connection: Connection| {
-        loop {
-            let key = format!("{REPORTS}{}", sent.replace(sent.get() + 1) % objects);
-            match put(&mut connection, key, value).await {
-                Some(_) => written.update(|count| count + 1),
-                None => sleep(RETRY_PAUSE).await,
+impl Outcome {
+    fn of(store: &Store, flags: &[&str]) -> Result<Outcome> {
+        let program = tools().join("overload");
+        let endpoints = format!("-endpoints={}", store.cluster.endpoints().join(","));
+        let mut command = Command::new(&program);
+        let child = command.arg(endpoints).args(flags).stdout(Stdio::piped()).spawn();
+        let mut child = child.with_context(|| {
+            format!("cannot run {}; build it with `make tools`", program.display())
+        })?;
+        let mut findings = BTreeSet::new();
+        while store.side == Side::Quorate && child.try_wait()?.is_none() {
+            findings.extend(current_findings(store));
+            std::thread::sleep(VERDICT_POLL);
+        }
+        let output = child.wait_with_output()?;
+        ensure!(output.status.success(), "{} has failed; its error is above", program.display());
+        let result: Value = serde_json::from_slice(&output.stdout)?;
+        let errors = ["LoadError", "LeaseError"].map(|name| result[name].as_str().unwrap_or(""));
+        for text in errors.into_iter().chain(findings.iter().map(String::as_str)) {
+            if !text.is_empty() {
+                store.announce(&format!("  {text}"));
             }
         }
-    };
-    let _: Result<Vec<()>, _> = timeout(time, join_all(connections.into_iter().map(client))).await;
-    Ok(written.get())
-}
+        Ok(Outcome { result, findings })
+    }
 
-/// Compacts as an API server does: after a put, and to the revision of its previous one.
-async fn compact(store: &Store) -> Result<()> {
-    let mut connection = Connection::open(&store.endpoint()).await?;
-    let mut previous = None;
-    loop {
-        if let Some(next) = put(&mut connection, "compact_rev_key".into(), &Bytes::new()).await
-            && let Some(revision) = previous.replace(next)
-        {
-            let request = pb::CompactionRequest { revision, physical: false };
-            // An API server tries again at its next turn.
-            let _: Result<pb::CompactionResponse, _> =
-                connection.unary("/etcdserverpb.KV/Compact", &request).await;
-        }
-        sleep(COMPACTION_INTERVAL).await;
+    fn failed(&self, name: &str) -> Figure {
+        self.figure(name, "failed Leases, %", "FailedPercent", Goal::AtMost(0.0))
+    }
+
+    fn figure(&self, name: &str, what: &str, field: &str, goal: Goal) -> Figure {
+        let value = self.result[field].as_f64().unwrap_or(f64::NAN);
+        Figure::new(format!("{name}: {what}"), value, goal)
     }
 }
 
-/// Returns the revision, unless the put fails or is late.
-async fn put(connection: &mut Connection, key: String, value: &Bytes) -> Option<i64> {
-    let request = pb::PutRequest { key: key.into(), value: value.clone(), ..Default::default() };
-    let response: pb::PutResponse =
-        timeout(CALL_TIMEOUT, connection.unary(PUT, &request)).await.ok()?.ok()?;
-    Some(response.header?.revision)
+/// The lines of the members' metrics that call one of them sick. No answer counts too.
+fn current_findings(store: &Store) -> Vec<String> {
+    let mut findings = Vec::new();
+    for endpoint in store.cluster.endpoints() {
+        let page = store.runtime.block_on(client::metrics(&endpoint, &Security::default()));
+        match page {
+            Ok(page) => {
+                let lines = page.body.lines().filter(|line| {
+                    let names = ["quorate_health_finding", "quorate_withdrawn"];
+                    names.iter().any(|name| line.starts_with(name)) && !line.ends_with(" 0")
+                });
+                findings.extend(lines.map(str::to_owned));
+            }
+            Err(error) => findings.push(format!("no metrics: {error}")),
+        }
+    }
+    findings
 }

@@ -92,6 +92,15 @@ impl Store {
         Ok(began.elapsed())
     }
 
+    /// Starts the members again with one more flag.
+    pub(super) fn restart_with(&mut self, flag: &str) -> Result<()> {
+        self.cluster.stop();
+        for member in &mut self.cluster.members {
+            member.flags.push(flag.to_owned());
+        }
+        self.start().map(drop)
+    }
+
     /// Writes the keys with the numbers below `keys`.
     pub(super) fn fill(&self, keys: u64, value_bytes: usize, lease: i64) -> Result<()> {
         let value = random::value(value_bytes);
