@@ -221,10 +221,11 @@ pub(super) fn storage(given: &Given, data_dir: PathBuf) -> Result<Storage> {
             .map_err(|error| anyhow!("--prefix-budgets: {error}"))?,
         auto_defrag: given.bool("auto-defrag"),
         index_cache_bytes_min: u64::try_from(given.int("index-cache-min-bytes")).ok(),
-        backend_batch_interval: or_default(
+        backend_batch_interval: Some(or_default(
             given.duration("backend-batch-interval"),
-            Duration::from_millis(100),
-        ),
+            Duration::ZERO,
+        ))
+        .filter(|interval| !interval.is_zero()),
         backend_batch_limit: match given.int("backend-batch-limit") {
             0 => 10_000,
             ..0 => 1,

@@ -108,11 +108,16 @@ mod config {
     pub(crate) struct Storage {
         pub memory_mlock: bool,
         pub reclaimed_bytes_max: u64,
+        pub deferring_bytes_max: u64,
     }
 
     impl Storage {
         pub(crate) fn reclaimed_bytes_max(&self) -> u64 {
             self.reclaimed_bytes_max
+        }
+
+        pub(crate) fn deferring_bytes_max(&self) -> u64 {
+            self.deferring_bytes_max
         }
     }
 }

@@ -45,7 +45,7 @@ pub const FLAGS: &[Flag] = flags! {
     "max-wals" Unsigned, "5", All, Local, Extra, "Maximum number of wal files to retain (0 is unlimited).";
     "quota-backend-bytes" Int, "0", All, Shared, Field("quotaBackendBytes"), "Raise alarms when backend size exceeds the given quota (0 defaults to 2 GiB, <0 turns it off).";
     "backend-bbolt-freelist-type" Ignored, "map", All, Local, Unsupported, "Freelist type of bbolt; no effect in Quorate.";
-    "backend-batch-interval" Duration, "0", All, Local, Extra, "Maximum time before the backend transaction is committed (0 defaults to 100ms).";
+    "backend-batch-interval" Duration, "0", All, Local, Extra, "Maximum time before the backend transaction is committed (0 defaults to 100ms, and to 5s while there are few changes).";
     "backend-batch-limit" Int, "0", All, Local, Extra, "Maximum operations before the backend transaction is committed (0 defaults to 10000).";
     "max-txn-ops" Unsigned, "128", All, Equal, Field("maxTxnOps"), "Maximum number of operations permitted in a transaction.";
     "max-request-bytes" Unsigned, "1572864", All, Equal, Field("maxRequestBytes"), "Maximum client request size in bytes the server will accept.";

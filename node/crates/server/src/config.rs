@@ -129,8 +129,8 @@ pub struct Storage {
     pub auto_defrag: bool,
     /// `--index-cache-min-bytes`; `None`: no cache (a negative flag)
     pub index_cache_bytes_min: Option<u64>,
-    /// `--backend-batch-interval`
-    pub backend_batch_interval: Duration,
+    /// `--backend-batch-interval`; `None`: 100 ms, and longer for a small batch
+    pub backend_batch_interval: Option<Duration>,
     /// `--backend-batch-limit`
     pub backend_batch_limit: usize,
     /// The memory of the machine or the container; no flag sets it.
@@ -334,6 +334,21 @@ impl Storage {
         self.quota_bytes.map_or(u64::MAX, |quota| quota / 5 * 4)
     }
 
+    /// The longest time between a change and its commit, unless the commit is deferred.
+    pub(crate) fn batch_interval(&self) -> Duration {
+        self.backend_batch_interval.unwrap_or(Duration::from_millis(100))
+    }
+
+    /// The commits of small batches are deferred while the file is smaller than this. Near the quota
+    /// its size must be current. With `--wal-dir`, only commits show that its own disk hangs.
+    pub(crate) fn deferring_bytes_max(&self) -> u64 {
+        const QUOTA_MARGIN_BYTES: u64 = 4 << 20;
+        if self.backend_batch_interval.is_some() || self.wal_dir.is_some() {
+            return 0;
+        }
+        self.quota_bytes.map_or(u64::MAX, |quota| quota.saturating_sub(QUOTA_MARGIN_BYTES))
+    }
+
     /// `<data-dir>/member`
     pub fn member_dir(&self) -> PathBuf {
         self.data_dir.join("member")
@@ -377,7 +392,7 @@ impl Default for Storage {
             prefix_budgets: Vec::new(),
             auto_defrag: true,
             index_cache_bytes_min: Some(64 << 20),
-            backend_batch_interval: Duration::from_millis(100),
+            backend_batch_interval: None,
             backend_batch_limit: 10_000,
             memory_bytes: u64::MAX,
             results_bytes_max: usize::MAX,

@@ -393,8 +393,9 @@ fn start_wal_writer(
     let wal = shared.wal_inbox.clone();
     let raft = shared.raft_inbox.clone();
     let lifecycle = shared.lifecycle.clone();
+    let commit_sync_after = (storage.deferring_bytes_max() > 0).then(|| storage.batch_interval());
     Loop::spawn("the WAL writer", Kind::Blocking, shared, |timer| {
-        writer.run(wal, raft, lifecycle, timer)
+        writer.run(wal, raft, lifecycle, commit_sync_after, timer)
     })
 }
 
@@ -425,7 +426,7 @@ fn start_committer(
     CommitterThread::start(
         committer,
         shared.committer.clone(),
-        storage.backend_batch_interval,
+        storage.batch_interval(),
         Arc::new(move |reason| lifecycle.fatal(reason)),
     )
 }

@@ -328,6 +328,11 @@ impl Wal {
         Ok(())
     }
 
+    /// Whether [`Wal::sync`] would have records to write.
+    pub fn has_unsynced(&self) -> bool {
+        self.unsynced
+    }
+
     /// Appends the record of a snapshot and syncs it. The `.snap` file, and the database at that
     /// index, must already be durable.
     pub fn save_snapshot(&mut self, snapshot: &SnapshotRecord) -> Result<(), Error> {

@@ -1,4 +1,4 @@
-//! One prefix takes neither the whole quota nor the whole log.
+//! One prefix takes neither the whole quota nor the whole log, and a quiet store commits rarely.
 
 use std::process::Command;
 use std::time::Duration;
@@ -180,4 +180,32 @@ fn a_budget_holds_after_a_restart_and_leaves_updates_and_other_prefixes_alone() 
     put(member, &format!("{REPORTS}0"), 100_000).unwrap();
     member.etcdctl().ok(&["del", &format!("{REPORTS}1")]);
     put(member, &format!("{REPORTS}new"), 1).unwrap();
+}
+
+#[test]
+fn small_batches_are_committed_rarely_and_survive_a_forced_new_cluster() {
+    let Some(mut cluster) = start(1, &[]) else { return };
+    let member = &mut cluster.members[0];
+    let commits = || metric(&member.endpoint(), "etcd_disk_backend_commit_duration_seconds_count");
+    let began = std::time::Instant::now();
+    let before = commits();
+    let keys = reports().take_while(|_| began.elapsed() < Duration::from_secs(1));
+    for key in keys.take(200) {
+        member.etcdctl().ok(&["put", &key, "v"]);
+    }
+    // The start has commits of its own. With etcd's interval there would be about ten.
+    assert!(commits() - before <= 3.0 + began.elapsed().as_secs_f64() / 5.0);
+    let written = || metric(&member.endpoint(), "etcd_disk_wal_write_bytes_total");
+    put(member, LEASE, 3).unwrap();
+    // The commit index follows at the next tick, unless that came before this line.
+    let with_entry = written();
+    let since = std::time::Instant::now();
+    eventually("the commit index in the log", PATIENCE, || {
+        let is_written = written() > with_entry || since.elapsed() > Duration::from_secs(2);
+        is_written.then_some(()).ok_or_else(String::new)
+    });
+    member.kill();
+    member.flags.push("--force-new-cluster".to_owned());
+    member.start();
+    assert_eq!(member.etcdctl().ok(&["get", "--keys-only", LEASE]).trim(), LEASE);
 }

@@ -67,6 +67,10 @@ const COMPACTION_POLL: Duration = Duration::from_millis(1);
 /// The wait of an applier that has no step to do: only a job can give it one.
 const NOTHING_TO_DO: Duration = Duration::from_secs(3600);
 
+/// The types of requests whose commit to the database may be deferred.
+const KEYS_AND_LEASES: [&str; 7] =
+    ["Put", "Txn", "DeleteRange", "LeaseGrant", "LeaseRevoke", "LeaseCheckpoint", "Authenticate"];
+
 /// Whether the applier continues.
 enum Flow {
     Continue,
@@ -262,6 +266,10 @@ impl ApplierLoop {
             if outcome.ignored.is_some() || outcome.hints.version_changed {
                 self.v2_keys.apply_entry(entry);
                 self.lifecycle.set_has_v2_keys(!self.v2_keys.is_empty());
+            }
+            // The checks before a start, and tools, read members, users and alarms from the database.
+            if !KEYS_AND_LEASES.contains(&outcome.request_type) {
+                self.snapshots.committer.hurry(entry.index);
             }
             self.follow(outcome);
         }

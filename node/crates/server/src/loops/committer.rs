@@ -1,7 +1,8 @@
 //! The committer: the thread that writes the database file.
 //!
-//! It commits a batch when the applier has filled one, and at the latest
-//! `--backend-batch-interval` after its first change. If the disk is full it retries. Meanwhile the
+//! It commits a batch when the applier has filled one, and otherwise `--backend-batch-interval`
+//! after its first change. Without that flag a small batch waits for seconds, because the log has
+//! already made its changes durable. If the disk is full it retries. Meanwhile the
 //! batch can be read from memory, the verdict on health has the cause, and a leader transfers its
 //! leadership. If a commit needs a damaged page, the thread ends, and the requests wait for that of a
 //! repaired database.
@@ -34,6 +35,12 @@ use crate::config;
 /// The pause before a failed commit is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
+/// A smaller batch costs mostly the two syncs of its commit and the pages above its leaves.
+const DEFERRED_BYTES_MAX: u64 = 256 << 10;
+
+/// The longest wait of such a batch, by which a copy of the bare file can be older than the log.
+const DEFERRED_TIME_MAX: Duration = Duration::from_secs(5);
+
 /// A commit that takes longer is logged (etcd's threshold for a slow fdatasync).
 const SLOW_COMMIT: Duration = Duration::from_secs(1);
 
@@ -59,6 +66,10 @@ pub struct Control {
     locks_memory: bool,
     /// An automatic defragmentation may increase the part in use up to this.
     reclaimed_bytes_max: u64,
+    /// Small batches are deferred while the file is smaller than this.
+    deferring_bytes_max: u64,
+    /// See [`CommitterThread::hurry`].
+    hurried_index: AtomicU64,
     defragment: Waiters<Request>,
     committed: Waiters<oneshot::Sender<()>>,
     progress: Mutex<Progress>,
@@ -82,6 +93,8 @@ impl Default for Control {
             backend: Mutex::default(),
             locks_memory: false,
             reclaimed_bytes_max: u64::MAX,
+            deferring_bytes_max: 0,
+            hurried_index: AtomicU64::default(),
             defragment: Waiters::default(),
             committed: Waiters::default(),
             progress: Mutex::default(),
@@ -109,6 +122,7 @@ impl Control {
         Control {
             locks_memory: config.memory_mlock,
             reclaimed_bytes_max: config.reclaimed_bytes_max(),
+            deferring_bytes_max: config.deferring_bytes_max(),
             ..Control::default()
         }
     }
@@ -186,6 +200,14 @@ impl Control {
         if let Some(backend) = &*self.backend.lock() {
             backend.request_commit();
         }
+    }
+
+    /// Whether a batch that is neither full nor requested may wait on.
+    fn defers(&self, backend: &Backend, first_change: Instant) -> bool {
+        backend.size_bytes() < self.deferring_bytes_max
+            && backend.committed_index() >= self.hurried_index.load(Ordering::Relaxed)
+            && backend.uncommitted_bytes() < DEFERRED_BYTES_MAX
+            && first_change.elapsed() < DEFERRED_TIME_MAX
     }
 
     fn has_requests(&self) -> bool {
@@ -279,6 +301,11 @@ impl CommitterThread {
         &self.control
     }
 
+    /// Defers no commit until the entry with this index is committed.
+    pub(crate) fn hurry(&self, index: u64) {
+        self.control.hurried_index.store(index, Ordering::Relaxed);
+    }
+
     /// Starts the thread again with another database. It must have been stopped.
     pub(crate) fn restart(&mut self, committer: Committer) {
         // The previous thread could still write the replaced database, or take its path back.
@@ -338,6 +365,8 @@ fn run(
     let mut defragmentation = Defragmentation::new(control);
     let mut covering = Covering::new(control);
     let mut last_commit = Instant::now();
+    let mut first_change = None;
+    let backend = committer.backend();
     let page_check = check_pages(&committer);
     loop {
         match page_check.try_recv() {
@@ -375,7 +404,10 @@ fn run(
             committer.wait(Duration::ZERO)
         } else {
             committer.wait_for_changes(RELEASE_INTERVAL);
-            committer.wait(interval)
+            let since = first_change.unwrap_or_else(Instant::now);
+            let has_changes = committer.wait(interval);
+            first_change = has_changes.then_some(since);
+            has_changes && (committer.is_due() || !control.defers(&backend, since))
         };
         let stop = control.stop.load(Ordering::Relaxed);
         let waiting = control.committed.take();
@@ -391,6 +423,7 @@ fn run(
             };
             control.progress.lock().began = None;
             last_commit = Instant::now();
+            first_change = None;
             if let Err(error) = &result {
                 // Its copy may be what has filled the disk.
                 defragmentation.fail(&mut committer, error);

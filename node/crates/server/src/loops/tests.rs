@@ -118,7 +118,8 @@ fn spawn_wal_writer(
     shared: &Shared,
 ) -> Running {
     let writer = WalWriter { wal, snapshotter, max_wals: 5, metrics: Arc::default() };
-    spawn(|timer| writer.run(inbox.clone(), shared.inbox.clone(), shared.lifecycle.clone(), timer))
+    let lifecycle = shared.lifecycle.clone();
+    spawn(|timer| writer.run(inbox.clone(), shared.inbox.clone(), lifecycle, None, timer))
 }
 
 fn until(what: &str, mut done: impl FnMut() -> bool) {
@@ -808,7 +809,7 @@ fn old_segments_are_removed_after_the_turn_of_their_snapshot() {
     let thread = spawn({
         let inbox = inbox.clone();
         let shared = shared.clone();
-        move |timer| writer.run(inbox, shared.inbox, shared.lifecycle, timer)
+        move |timer| writer.run(inbox, shared.inbox, shared.lifecycle, None, timer)
     });
     until("only the needed segments", || segments() <= 4);
     inbox.stop();

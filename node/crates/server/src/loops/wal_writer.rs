@@ -47,6 +47,8 @@ pub(crate) enum WalJob {
     Snapshot(OwnSnapshot),
     /// Writes the hard state again and syncs it, to test the disk.
     Test,
+    /// Syncs a commit index that no later write has synced.
+    Sync,
 }
 
 /// The queue of the WAL writer. It needs no limit: raft limits the uncommitted bytes of a leader,
@@ -148,6 +150,7 @@ impl WalWriter {
                     self.wal.save(Some(&state), &[])?;
                     must_sync = true;
                 }
+                WalJob::Sync => must_sync = true,
                 // A received snapshot has overtaken it, and etcd starts from the last record.
                 WalJob::Snapshot(own) if self.wal.has_snapshot_after(own.snapshot.index()) => {
                     mark!("received snapshot overtakes an own snapshot");
@@ -258,11 +261,15 @@ impl WalWriter {
     }
 
     /// Writes jobs until the inbox requests a stop or an error stops the member.
+    ///
+    /// `--force-new-cluster` drops the entries after the commit index, unless the database has them.
+    /// If its commits are deferred, that index is therefore synced `commit_sync_after` the last sync.
     pub(crate) async fn run(
         mut self,
         inbox: Arc<WalInbox>,
         raft: Arc<RaftInbox>,
         lifecycle: Arc<Lifecycle>,
+        commit_sync_after: Option<Duration>,
         mut timer: Timer,
     ) {
         let mut jobs = Vec::new();
@@ -270,11 +277,15 @@ impl WalWriter {
         let mut preallocate_at = Instant::now();
         let mut segment_at: Option<Instant> = None;
         let mut reported = 0;
+        let mut synced_at = Instant::now();
         loop {
             let mut until = segment_at.map_or(purge_at, |at| at.min(purge_at));
             if self.metrics.activity.has_preallocation_error() {
                 until = until.min(preallocate_at + IDLE_PREALLOCATION_PAUSE);
             }
+            let sync_after = commit_sync_after.filter(|_| self.wal.has_unsynced());
+            let sync_at = sync_after.map(|after| synced_at + after);
+            until = sync_at.map_or(until, |at| at.min(until));
             self.metrics.activity.set_began(None);
             inbox.wait(&mut timer, until).await;
             if inbox.take(&mut jobs) && jobs.is_empty() {
@@ -282,6 +293,9 @@ impl WalWriter {
             }
             let now = Instant::now();
             self.metrics.activity.set_began(Some(now));
+            if sync_at.is_some_and(|at| now >= at) {
+                jobs.push(WalJob::Sync);
+            }
             if now >= purge_at {
                 purge_at = Instant::now() + PURGE_INTERVAL;
                 // A stop or an error may have left segments behind.
@@ -303,6 +317,9 @@ impl WalWriter {
             };
             match self.turn(&mut jobs, compacted) {
                 Ok(number) => {
+                    if !self.wal.has_unsynced() {
+                        synced_at = now;
+                    }
                     if let Some(number) = number {
                         // The inbox of the raft loop keeps only the last number, which must
                         // therefore include all before it.

@@ -153,6 +153,8 @@ impl Compaction {
     fn finish(&mut self, backend: &Backend, hash: KeyValueHash, removed: usize, took: Duration) {
         self.pace.finished();
         self.began = None;
+        // The freed pages count for the quota only after a commit, which may otherwise be deferred.
+        backend.request_commit();
         let size = backend.size_bytes();
         let in_use = backend.size_in_use_bytes();
         tracing::info!(
