@@ -282,6 +282,9 @@ fn many(many: &Value) -> Vec<String> {
             many["members_at_rest"]["resident_kib"].as_f64().unwrap_or_default() / 1024.0
         ),
     );
+    for (command, seconds) in many["plugin_s"].as_object().into_iter().flatten() {
+        line(&format!("kubectl quorate {command}, s"), number(seconds, 2));
+    }
     line("operator restart: until all are reconciled, s", number(&restart["reconciled_s"], 2));
     line("operator restart: API requests", format!("{:.0}", requests(restart)));
     line("operator restart: CPU time until idle, s", number(&restart["cpu_s"], 2));

@@ -195,13 +195,13 @@ fn small_batches_are_committed_rarely_and_survive_a_forced_new_cluster() {
     }
     // The start has commits of its own. With etcd's interval there would be about ten.
     assert!(commits() - before <= 3.0 + began.elapsed().as_secs_f64() / 5.0);
-    let written = || metric(&member.endpoint(), "etcd_disk_wal_write_bytes_total");
+    let syncs = || metric(&member.endpoint(), "etcd_disk_wal_fsync_duration_seconds_count");
     put(member, LEASE, 3).unwrap();
-    // The commit index follows at the next tick, unless that came before this line.
-    let with_entry = written();
+    // The commit index is synced after the next tick, unless that came before this line.
+    let with_entry = syncs();
     let since = std::time::Instant::now();
     eventually("the commit index in the log", PATIENCE, || {
-        let is_written = written() > with_entry || since.elapsed() > Duration::from_secs(2);
+        let is_written = syncs() > with_entry || since.elapsed() > Duration::from_secs(2);
         is_written.then_some(()).ok_or_else(String::new)
     });
     member.kill();

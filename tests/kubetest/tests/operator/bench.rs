@@ -25,6 +25,7 @@ use testkit::{eventually, report_skipped_test};
 use crate::api_proxy::ProxiedRequest;
 use crate::cluster::{Cluster, STEP, condition, spec};
 use crate::operator::{Operator, Options};
+use crate::plugin::User;
 use crate::world::{World, world};
 use crate::writer::Writer;
 
@@ -491,6 +492,8 @@ fn many(world: &'static World, clusters: usize, span: Duration) -> Value {
     });
     eprintln!("many: idle: {rest}, members: {members}");
 
+    let plugin = time_the_plugin(world, namespace);
+
     // Start another operator while all clusters exist. With another lease it does not wait until
     // the old one expires.
     drop(operator);
@@ -513,6 +516,24 @@ fn many(world: &'static World, clusters: usize, span: Duration) -> Value {
     operator.assert_permissions_suffice();
     json!({
         "clusters": clusters, "members": 1, "alone": alone, "created": created, "rest": rest,
-        "members_at_rest": members, "restart": restart,
+        "members_at_rest": members, "restart": restart, "plugin_s": plugin,
     })
+}
+
+/// The seconds of each command that only reads. The others mostly wait for the operator.
+fn time_the_plugin(world: &World, namespace: &str) -> BTreeMap<&'static str, f64> {
+    let user = User::of(world, namespace);
+    let file = format!("--file={}", world.dir().join("report.tar.gz").display());
+    let commands: [(&str, &[&str]); 4] = [
+        ("status", &["c000"]),
+        ("explain", &["c000"]),
+        ("claims", &[]),
+        ("report", &["c000", &file]),
+    ];
+    let times = commands.map(|(name, arguments)| {
+        let began = Instant::now();
+        user.ok(&[&["quorate", name], arguments].concat());
+        (name, began.elapsed().as_secs_f64())
+    });
+    BTreeMap::from(times)
 }
