@@ -29,6 +29,15 @@ async function keysStayText(page) {
   assert.deepEqual(await page.locator("details[open] pre").textContent(), '-   "n": 38+   "n": 39');
 }
 
+async function aConnectionThatHangsShowsNoHealth(page) {
+  // A request that is neither continued nor answered hangs.
+  await page.route("**/api/**", () => {});
+  await page.locator("#verdict", { hasText: "Not connected; this page is from" }).waitFor({ timeout: 10_000 });
+  assert.equal(await page.locator("#members").textContent(), "");
+  await page.unroute("**/api/**");
+  await page.locator("#verdict", { hasText: "3 of 3 voters healthy" }).waitFor();
+}
+
 async function anotherOriginGetsNothing(browser) {
   const server = http.createServer((_, response) => response.end("<!doctype html>"));
   await new Promise((resolve) => server.listen(0, "127.0.0.1", resolve));
@@ -61,6 +70,7 @@ async function main() {
   await page.locator(".round-trip").nth(2).waitFor();
   assert.equal(await page.locator("#plots figure").count(), 8);
   assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), "the page is too wide");
+  await aConnectionThatHangsShowsNoHealth(page);
 
   const name = await page.locator(".node.leader title").textContent();
   process.kill(Number(pid), "SIGKILL");

@@ -12,8 +12,14 @@ const DENIALS = {
   tls_mismatch: "The TLS settings do not match",
 };
 
+// The console has this answer ready, so a longer wait means that the connection hangs.
+const ANSWER_MS = 3000;
+
+let answeredAt;
+
 every(400, async () => {
-  const { report, health, error } = await get("cluster");
+  const { report, health, error } = await get("cluster", {}, AbortSignal.timeout(ANSWER_MS));
+  answeredAt = new Date();
   if (!report) return;
   const cluster = report.clusters[0];
   const denial = report.findings.find((finding) => finding.code in DENIALS);
@@ -28,7 +34,7 @@ every(400, async () => {
   const quotas = (cluster?.members ?? []).map((member) => member.answer?.quota_bytes).filter((quota) => quota > 0);
   setHealth(health, quotas.length ? Math.min(...quotas) : 0);
 }, (error) => {
-  verdict("critical", "Not connected");
+  verdict("critical", `Not connected${answeredAt ? `; this page is from ${answeredAt.toLocaleTimeString()}` : ""}`);
   show("cluster-error", error.message);
   for (const id of ["picture", "members", "findings", "events"]) show(id);
 });

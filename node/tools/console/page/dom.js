@@ -33,13 +33,19 @@ export const table = (head, rows) =>
 export const choices = (names, chosen, choose) =>
   names.map((name) => html("button", { "aria-pressed": name === chosen, onclick: () => choose(name) }, name));
 
+// Longer than the console waits for a member.
+const ANSWER_MS = 60_000;
+
+// The signal must also end the body, or a connection that hangs would leave old data on the page.
 export async function get(path, parameters = {}, signal = undefined) {
   const query = Object.entries(parameters).map(([name, value]) => `${name}=${encodeURIComponent(value)}`);
   const headers = { authorization: `Bearer ${location.hash.slice(1)}` };
-  const response = await fetch(`api/${path}?${query.join("&")}`, { headers, signal }).catch(() => {
-    throw new Error("the console does not answer; start it again, and open its new address");
-  });
-  const body = await response.json();
+  const signals = [AbortSignal.timeout(ANSWER_MS), signal].filter(Boolean);
+  const [response, body] = await fetch(`api/${path}?${query.join("&")}`, { headers, signal: AbortSignal.any(signals) })
+    .then(async (response) => [response, await response.json()])
+    .catch(() => {
+      throw new Error("the console does not answer; check its tunnel, or start it again and open its new address");
+    });
   if (!response.ok) throw new Error(body.error);
   return body;
 }
