@@ -30,7 +30,7 @@ const LANE_BYTES_MIN: u64 = 1 << 20;
 const LANE_BYTES_MAX: u64 = 10 << 20;
 
 /// A lane grows while its writes take less than this plus twice the time of a lone write.
-const QUEUE_TIME_MAX: Duration = Duration::from_millis(30);
+const QUEUE_TIME_MAX: Duration = Duration::from_millis(20);
 
 /// After this time without an applied write, the cluster is stalled and not overloaded.
 const STALL_MIN: Duration = Duration::from_millis(500);
@@ -141,7 +141,7 @@ impl<T> Window<T> {
     /// Returns a turn if the write need not wait.
     pub fn enter(&mut self, now: Duration, flow: Flow, bytes: u64) -> Option<Turn> {
         let lane = &self.lanes[lane_of(bytes)];
-        if !lane.waiting.is_empty() || !lane.has_room(now) {
+        if !lane.waiting.is_empty() || !lane.has_room(now, bytes) {
             return None;
         }
         let is_alone = self.lanes.iter().all(|lane| lane.proposed.is_empty());
@@ -171,7 +171,9 @@ impl<T> Window<T> {
 
     /// The next waiting write that may be proposed. To be called until it returns `None`.
     pub fn next(&mut self, now: Duration) -> Option<(T, Turn)> {
-        let is_ready = |lane: &&mut Lane<T>| !lane.waiting.is_empty() && lane.has_room(now);
+        let is_ready = |lane: &&mut Lane<T>| {
+            lane.waiting.values().next().is_some_and(|first| lane.has_room(now, first.bytes))
+        };
         let lane = self.lanes.iter_mut().find(is_ready)?;
         let order = *lane.waiting.first_key_value()?.0;
         let Waiter { flow, bytes, waker, .. } = lane.remove(order)?;
@@ -258,9 +260,11 @@ impl<T> Lane<T> {
         }
     }
 
-    /// The last write may exceed the window, so a write of any size fits.
-    fn has_room(&self, now: Duration) -> bool {
-        self.proposed_bytes < self.bytes_max || now >= self.moved_at + POLL_INTERVAL
+    /// A write of any size fits into an empty lane.
+    fn has_room(&self, now: Duration, bytes: u64) -> bool {
+        self.proposed.is_empty()
+            || self.proposed_bytes + bytes <= self.bytes_max
+            || now >= self.moved_at + POLL_INTERVAL
     }
 
     fn remove(&mut self, order: Order) -> Option<Waiter<T>> {

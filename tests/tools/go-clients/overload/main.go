@@ -63,6 +63,12 @@ func main() {
 		members = connect(strings.Split(*endpoints, ","), *clients)
 		target = members
 	}
+	// The Leases are older than the overload, so the members have seen how long a write usually takes.
+	if *clients > 0 {
+		before, cancel := context.WithTimeout(context.Background(), time.Second)
+		renewLeases(before, target, *rate, &result{})
+		cancel()
+	}
 	running, stop := context.WithTimeout(context.Background(), *duration)
 	defer stop()
 	var figures result
