@@ -32,6 +32,11 @@ const LANE_BYTES_MAX: u64 = 10 << 20;
 /// A lane grows while its writes take less than this plus twice the time of a lone write.
 const QUEUE_TIME_MAX: Duration = Duration::from_millis(20);
 
+/// If single large writes are too slow and delay another flow, the next one rests for this part of
+/// their time. Disks and processors are then idle at times, and the flood loses a quarter at most.
+const REST_DIVISOR: u32 = 3;
+const REST_MAX: Duration = QUEUE_TIME_MAX;
+
 /// After this time without an applied write, the cluster is stalled and not overloaded.
 const STALL_MIN: Duration = Duration::from_millis(500);
 
@@ -52,7 +57,8 @@ pub struct Turn {
     lane: usize,
     number: u64,
     flow: Flow,
-    began: Duration,
+    /// The write must not be proposed earlier.
+    pub begins: Duration,
     /// No other write of this member was under way, so its time is that of disks and network.
     is_alone: bool,
 }
@@ -88,6 +94,7 @@ struct Lane<T> {
     proposed: VecDeque<(u64, u64)>,
     proposed_bytes: u64,
     moved_at: Duration,
+    rests_until: Duration,
     waiting: BTreeMap<Order, Waiter<T>>,
     /// The waiting writes of each prefix.
     prefixes: Backlogs,
@@ -178,7 +185,8 @@ impl<T> Window<T> {
         let order = *lane.waiting.first_key_value()?.0;
         let Waiter { flow, bytes, waker, .. } = lane.remove(order)?;
         lane.virtual_time = order.0;
-        Some((waker, self.begin(now, flow, bytes)))
+        let begins = now.max(lane.rests_until);
+        Some((waker, Turn { begins, ..self.begin(now, flow, bytes) }))
     }
 
     /// Ends the turn of a write that was applied.
@@ -193,12 +201,13 @@ impl<T> Window<T> {
         if !is_flooding && previous.is_some_and(|(_, flow)| flow != turn.flow) {
             self.shared_at = Some(now);
         }
-        let latency = now.saturating_sub(turn.began);
+        let latency = now.saturating_sub(turn.begins);
         let lone_latency = match self.lone_latency {
             Some(known) if turn.is_alone => (7 * known + latency) / 8,
             known => known.map_or(latency, |known| known.min(latency)),
         };
         self.lone_latency = Some(lone_latency);
+        let is_shared = self.is_shared(now);
         let lane = &mut self.lanes[turn.lane];
         let mut ended_bytes = 0;
         while let Some((_, bytes)) =
@@ -210,6 +219,9 @@ impl<T> Window<T> {
         lane.moved_at = now;
         if latency > QUEUE_TIME_MAX + 2 * lone_latency {
             lane.bytes_max = lane.bytes_max.saturating_sub(ended_bytes / 2).max(LANE_BYTES_MIN);
+            if is_shared && lane.proposed.is_empty() && ended_bytes > LANE_BYTES_MIN / 2 {
+                lane.rests_until = now + (latency / REST_DIVISOR).min(REST_MAX);
+            }
         } else if !lane.waiting.is_empty() {
             lane.bytes_max = (lane.bytes_max + ended_bytes / 4).min(LANE_BYTES_MAX);
         }
@@ -227,13 +239,18 @@ impl<T> Window<T> {
     /// Whether a write that has waited since `began` should be refused now. It waits on while the
     /// cluster is stalled or its flow is the only one, because a refusal would then help nobody.
     pub fn sheds(&self, now: Duration, began: Duration) -> bool {
-        let is_shared = self.shared_at.is_some_and(|at| now < at + SHARED_MEMORY);
-        is_shared && !self.is_stalled(now) && now >= began.max(self.moves_since) + WAIT_MAX
+        self.is_shared(now)
+            && !self.is_stalled(now)
+            && now >= began.max(self.moves_since) + WAIT_MAX
     }
 
     /// Whether no write was applied recently.
     pub fn is_stalled(&self, now: Duration) -> bool {
         self.applied.is_none_or(|(at, _)| now >= at + STALL_MIN)
+    }
+
+    fn is_shared(&self, now: Duration) -> bool {
+        self.shared_at.is_some_and(|at| now < at + SHARED_MEMORY)
     }
 
     fn begin(&mut self, now: Duration, flow: Flow, bytes: u64) -> Turn {
@@ -242,7 +259,7 @@ impl<T> Window<T> {
         lane.proposed.push_back((self.last_number, bytes));
         lane.proposed_bytes += bytes;
         lane.moved_at = now;
-        Turn { lane: lane_of(bytes), number: self.last_number, flow, began: now, is_alone: false }
+        Turn { lane: lane_of(bytes), number: self.last_number, flow, begins: now, is_alone: false }
     }
 }
 
@@ -253,6 +270,7 @@ impl<T> Lane<T> {
             proposed: VecDeque::new(),
             proposed_bytes: 0,
             moved_at: Duration::ZERO,
+            rests_until: Duration::ZERO,
             waiting: BTreeMap::new(),
             prefixes: Backlogs::default(),
             folders: Backlogs::default(),

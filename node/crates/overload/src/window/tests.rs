@@ -27,7 +27,7 @@ fn run(clients: &[(Flow, u64)], bytes_per_ms: u64, delay_ms: u64) -> Vec<(u64, D
         }
         while let Some((client, turn)) = window.next(now) {
             let takes = Duration::from_micros(1000 * clients[client].1 / bytes_per_ms);
-            log_free_at = log_free_at.max(now) + takes;
+            log_free_at = log_free_at.max(turn.begins) + takes;
             log.push_back((log_free_at + ms(delay_ms), client, turn));
         }
         let (at, client, turn) = log.pop_front().expect("a write is under way");
@@ -76,6 +76,22 @@ fn a_flood_delays_no_other_folder_by_many_prefixes_and_not_its_own_folder_by_one
         clients.extend((0..200).map(|id| (flow(&flood.replace('#', &id.to_string())), MIB)));
         let (count, longest) = run(&clients, 100_000, 1)[0];
         assert!(count > 0 && longest < ms(150), "{flood}: {count}, {longest:?}");
+    }
+}
+
+#[test]
+fn slow_large_writes_rest_only_for_the_sake_of_another_flow() {
+    for (small_flow, expected) in [(OTHER, ms(70)), (FLOOD, ms(55))] {
+        let mut window = Window::default();
+        for (at, flow) in [(0, FLOOD), (5, small_flow)] {
+            let small = window.enter(ms(at), flow, 100).unwrap();
+            window.applied(ms(at + 1), &small);
+        }
+        let _small = window.enter(ms(10), small_flow, 100);
+        let large = window.enter(ms(10), FLOOD, MIB).unwrap();
+        window.wait(FLOOD, MIB, ());
+        window.applied(ms(55), &large);
+        assert_eq!(window.next(ms(55)).unwrap().1.begins, expected);
     }
 }
 

@@ -104,6 +104,10 @@ impl Member {
             return Ok(turn);
         }
         let turn = self.wait_for_turn(&write).await?;
+        let rest = turn.begins.saturating_sub(self.started.elapsed());
+        if !rest.is_zero() {
+            tokio::time::sleep(rest).await;
+        }
         // The queue can hold more than the room that a new limit has reserved.
         if !is_paced && let Err(error) = self.pace(&write).await {
             self.end_turn(&turn, false);
