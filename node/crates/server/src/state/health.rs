@@ -45,10 +45,15 @@ pub struct HealthState {
 impl HealthState {
     /// Whether this member accepts the calls that need progress.
     pub fn service(&self) -> Service {
-        if self.is_withdrawn.load(Ordering::Relaxed) {
-            *self.service.borrow()
+        if !self.is_withdrawn.load(Ordering::Relaxed) {
+            return Service::Serving;
+        }
+        let service = *self.service.borrow();
+        // The relay is announced first, and a call that it has interrupted must not begin here again.
+        if service == Service::Serving && self.relay().is_some() {
+            Service::Relaying
         } else {
-            Service::Serving
+            service
         }
     }
 
