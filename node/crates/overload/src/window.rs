@@ -3,8 +3,8 @@
 //! The log cannot be reordered, so a write waits for all that were proposed before it. Each member
 //! therefore proposes only as much as the cluster applies within a short time. Small and large writes
 //! have a lane each, so a small one never waits for a turn behind a large one. Within a lane, flows
-//! take turns by their bytes (self-clocked fair queuing). The first waiting write of a flow queues in
-//! the flow of its folder, so a client gains nothing by giving each key a prefix of its own.
+//! take turns by their bytes (self-clocked fair queuing). The first waiting writes of the flows in one
+//! folder share one flow's turns, so a client gains nothing by giving each key a prefix of its own.
 //!
 //! A proposal can be lost, and its client can leave. So a write that is applied also ends the turns
 //! before it, and a lane in which nothing moves sends one write more.
@@ -98,8 +98,8 @@ struct Lane<T> {
     waiting: BTreeMap<Order, Waiter<T>>,
     /// The waiting writes of each prefix.
     prefixes: Backlogs,
-    /// For each folder, those that were the first of their prefix.
-    folders: Backlogs,
+    /// For each folder, the count of those that were the first of their prefix.
+    folders: BTreeMap<u64, u64>,
     virtual_time: u64,
 }
 
@@ -161,8 +161,9 @@ impl<T> Window<T> {
         let lane = &mut self.lanes[lane_of(bytes)];
         let is_first = !lane.prefixes.contains(flow.prefix);
         let end = if is_first {
-            let end = lane.folders.push(flow.folder, lane.virtual_time, bytes);
-            lane.prefixes.push(flow.prefix, end, 0)
+            let sharing = lane.folders.entry(flow.folder).or_default();
+            *sharing += 1;
+            lane.prefixes.push(flow.prefix, lane.virtual_time, bytes * *sharing)
         } else {
             lane.prefixes.push(flow.prefix, lane.virtual_time, bytes)
         };
@@ -196,7 +197,7 @@ impl<T> Window<T> {
         }
         let previous = self.applied.replace((now, turn.flow));
         let is_flooding = self.lanes.iter().any(|lane| {
-            lane.prefixes.contains(turn.flow.prefix) || lane.folders.contains(turn.flow.folder)
+            lane.prefixes.contains(turn.flow.prefix) || lane.folders.contains_key(&turn.flow.folder)
         });
         if !is_flooding && previous.is_some_and(|(_, flow)| flow != turn.flow) {
             self.shared_at = Some(now);
@@ -273,7 +274,7 @@ impl<T> Lane<T> {
             rests_until: Duration::ZERO,
             waiting: BTreeMap::new(),
             prefixes: Backlogs::default(),
-            folders: Backlogs::default(),
+            folders: BTreeMap::new(),
             virtual_time: 0,
         }
     }
@@ -288,8 +289,11 @@ impl<T> Lane<T> {
     fn remove(&mut self, order: Order) -> Option<Waiter<T>> {
         let waiter = self.waiting.remove(&order)?;
         self.prefixes.pop(waiter.flow.prefix);
-        if waiter.is_first {
-            self.folders.pop(waiter.flow.folder);
+        if waiter.is_first
+            && let Some(count) = self.folders.remove(&waiter.flow.folder)
+            && count > 1
+        {
+            self.folders.insert(waiter.flow.folder, count - 1);
         }
         Some(waiter)
     }

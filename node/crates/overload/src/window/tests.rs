@@ -69,10 +69,14 @@ fn flows_get_equal_bytes_whatever_their_clients_and_sizes() {
 }
 
 #[test]
-fn a_flood_delays_no_other_folder_by_many_prefixes_and_not_its_own_folder_by_one() {
-    for (flood, other) in [("/sessions/#/state", "/app/users/1"), ("/app/logs/#", "/app/users/1")] {
+fn a_flood_gains_no_turns_by_many_prefixes_and_takes_none_from_its_folder() {
+    for (flood, other, bytes) in [
+        ("/sessions/#/state", "/app/users/1", MIB),
+        ("/app/logs/#", "/app/users/1", MIB),
+        ("/app/#/out", "/app/users/1", 10_000),
+    ] {
         let flow = |key: &str| Flow::of("", key.as_bytes());
-        let mut clients = vec![(flow(other), MIB)];
+        let mut clients = vec![(flow(other), bytes)];
         clients.extend((0..200).map(|id| (flow(&flood.replace('#', &id.to_string())), MIB)));
         let (count, longest) = run(&clients, 100_000, 1)[0];
         assert!(count > 0 && longest < ms(150), "{flood}: {count}, {longest:?}");
@@ -119,7 +123,7 @@ fn a_write_that_leaves_or_fails_gives_its_place_to_the_next() {
     window.leave(left);
     window.failed(&turn);
     assert_eq!(window.next(ms(1)).unwrap().0, "stayed");
-    assert!(window.lanes[1].prefixes.0.is_empty() && window.lanes[1].folders.0.is_empty());
+    assert!(window.lanes[1].prefixes.0.is_empty() && window.lanes[1].folders.is_empty());
 }
 
 #[test]
