@@ -56,10 +56,13 @@ fn measure(flags: &Flags, keys: u64, create: &dyn Fn() -> Result<Store>) -> Resu
     commands::run(&mut times, flags, backups)?;
     calls::leases_and_users(&mut times)?;
     calls::deletions(&mut times)?;
+    let mut rows = times.rows;
     if store.side == Side::Quorate {
-        times.rows.extend(commands::audit(create()?, flags, keys)?);
+        // The next store has the same directory.
+        drop(store);
+        rows.extend(commands::audit(create()?, flags, keys)?);
     }
-    Ok(times.rows)
+    Ok(rows)
 }
 
 impl Times<'_> {

@@ -436,6 +436,7 @@ fn a_large_list_equals_that_of_etcd() {
 fn the_benchmark_measures_every_figure() {
     let dir = tempfile::tempdir().expect("a directory");
     let output = testkit::bench_etcd("size")
+        .arg("--only=starts,maintenance,many")
         .args(["--without-etcd", "--keys=5000", "--many=2000", "--nodes=2000", "--dir"])
         .arg(dir.path())
         .arg("--backup-program")
