@@ -12,8 +12,8 @@
 //! would be applied twice. A lost proposal therefore costs the client the whole request timeout.
 //!
 //! So a follower puts its tag into the index of each entry, which a leader overwrites, and a member
-//! that drops such entries returns their tags in a rejecting MsgUnreachable. Members of etcd send no
-//! tags, and thus never get one.
+//! that drops such entries returns their tags in a rejecting MsgUnreachable. Members of etcd set no
+//! tags, and ignore that type of message from the network.
 //!
 //! During a leadership transfer the old leader accepts no proposals, and for a moment it knows no
 //! other leader. Proposals that arrive in this time wait here and are sent to the next leader. etcd
@@ -28,7 +28,7 @@ use raftpb::{Entry, Message, MessageType};
 
 use crate::admit::Refusal;
 use crate::log::Log;
-use crate::turn::Effects;
+use crate::turn::{DropReason, Effects};
 
 /// The context of a message that a follower has forwarded to the leader. The leader only checks
 /// whether it is empty; etcd ignores it.
@@ -138,19 +138,28 @@ pub(crate) fn tags(message: &Message) -> Vec<u64> {
 }
 
 /// Informs `to` that its proposals with these tags are in no log, and never will be.
-pub(crate) fn decline(from: u64, to: u64, tags: Vec<u64>, effects: &mut Effects) {
+pub(crate) fn decline(raft: &Raft<Log>, to: u64, tags: Vec<u64>, effects: &mut Effects) {
     if tags.is_empty() {
         return;
     }
     mark!("dropped forwarded proposal is answered");
     effects.messages.push(Message {
         msg_type: MessageType::MsgUnreachable.into(),
-        from,
+        from: raft.id,
         to,
         reject: true,
+        // A leader has no room. Any other member has no way to a leader.
+        reject_hint: u64::from(raft.state == StateRole::Leader),
         entries: tags.into_iter().map(|index| Entry { index, ..Entry::default() }).collect(),
         ..Message::default()
     });
+}
+
+/// Takes the message of [`decline`].
+pub(crate) fn on_declined(message: &Message, effects: &mut Effects) {
+    let is_full = message.reject_hint != 0;
+    let reason = if is_full { DropReason::TooManyUnapplied } else { DropReason::NoLeader };
+    effects.declined.extend(tags(message).into_iter().map(|tag| (tag, reason.clone())));
 }
 
 /// Whether there is a leader for forwarded proposals: this member, or another one. False during a

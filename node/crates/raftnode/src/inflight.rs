@@ -13,10 +13,8 @@ use crate::log::Log;
 use crate::outbox::bytes_of;
 use crate::{FOLLOWER_UNAPPLIED_BYTES_MAX, INFLIGHT_MESSAGES_MAX, MESSAGE_BYTES_MAX};
 
-/// Half of what a follower accepts, because an entry can be larger than a full message.
+/// Half of what a follower accepts, because the next message can be larger than the last one.
 const BYTES_MAX: u64 = FOLLOWER_UNAPPLIED_BYTES_MAX / 2;
-
-const NARROW_MESSAGES_MAX: usize = (BYTES_MAX / MESSAGE_BYTES_MAX) as usize;
 
 /// A whole window of messages of this size fits into [`BYTES_MAX`].
 const SMALL_BYTES_MAX: u64 = BYTES_MAX / INFLIGHT_MESSAGES_MAX as u64;
@@ -24,19 +22,21 @@ const SMALL_BYTES_MAX: u64 = BYTES_MAX / INFLIGHT_MESSAGES_MAX as u64;
 /// See the documentation of this module.
 #[derive(Debug, Default)]
 pub(crate) struct Inflight {
-    /// For each peer, the end of its last large append.
-    large_until: BTreeMap<u64, u64>,
+    /// For each peer, the end and the size of its last large append.
+    large: BTreeMap<u64, (u64, u64)>,
 }
 
 impl Inflight {
     /// Sets the windows for the next turn, after this one has sent `messages`.
     pub(crate) fn adjust(&mut self, raft: &mut Raft<Log>, messages: &[Message]) {
         if raft.state != StateRole::Leader {
-            return self.large_until.clear();
+            return self.large.clear();
         }
         for message in messages {
-            if message.msg_type() == MessageType::MsgApp && bytes_of(message) > SMALL_BYTES_MAX {
-                self.large_until.insert(message.to, message.index + message.entries.len() as u64);
+            let bytes = bytes_of(message);
+            if message.msg_type() == MessageType::MsgApp && bytes > SMALL_BYTES_MAX {
+                let end = message.index + message.entries.len() as u64;
+                self.large.insert(message.to, (end, bytes));
             }
         }
         let last = raft.raft_log.last_index();
@@ -44,12 +44,9 @@ impl Inflight {
         for (peer, progress) in raft.mut_prs().iter_mut().filter(|(peer, _)| **peer != id) {
             // Never below the count: if appends were lost, the response to a heartbeat frees one
             // place, and only the append in that place shows the loss.
-            let messages_max = if self.is_narrow(*peer, progress, last) {
-                NARROW_MESSAGES_MAX.max(progress.ins.count())
-            } else {
-                INFLIGHT_MESSAGES_MAX
-            };
-            progress.ins.set_cap(messages_max);
+            let narrow =
+                self.narrow(*peer, progress, last).map(|max| max.max(progress.ins.count()));
+            progress.ins.set_cap(narrow.unwrap_or(INFLIGHT_MESSAGES_MAX));
         }
     }
 
@@ -57,14 +54,17 @@ impl Inflight {
     pub(crate) fn before_acknowledgement(&self, raft: &mut Raft<Log>, peer: u64) {
         let last = raft.raft_log.last_index();
         if let Some(progress) = raft.mut_prs().get_mut(peer)
-            && self.is_narrow(peer, progress, last)
+            && let Some(messages_max) = self.narrow(peer, progress, last)
         {
-            progress.ins.set_cap(NARROW_MESSAGES_MAX);
+            progress.ins.set_cap(messages_max);
         }
     }
 
-    fn is_narrow(&self, peer: u64, progress: &Progress, last_index: u64) -> bool {
-        progress.next_idx <= last_index
-            || self.large_until.get(&peer).is_some_and(|end| *end > progress.matched)
+    /// The messages that fit, if the window must be narrow.
+    fn narrow(&self, peer: u64, progress: &Progress, last_index: u64) -> Option<usize> {
+        let large = self.large.get(&peer).filter(|(end, _)| *end > progress.matched);
+        let bytes = large.map_or(0, |(_, bytes)| *bytes).max(MESSAGE_BYTES_MAX);
+        let is_narrow = large.is_some() || progress.next_idx <= last_index;
+        is_narrow.then(|| (BYTES_MAX / bytes).max(1) as usize)
     }
 }

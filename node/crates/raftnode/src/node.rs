@@ -320,6 +320,11 @@ impl RaftNode {
         }
     }
 
+    /// Returns the number of voters.
+    pub fn voters(&self) -> usize {
+        self.raw.raft.prs().conf().voters().ids().len()
+    }
+
     /// Returns the current voters and learners, sorted.
     pub fn conf_state(&self) -> ConfState {
         let inner = self.raw.raft.prs().conf().to_conf_state();
@@ -558,7 +563,7 @@ impl RaftNode {
             return self.on_forwarded(message, effects);
         }
         if message.msg_type == i32::from(MessageType::MsgUnreachable) {
-            effects.declined.extend(forwarded::tags(&message));
+            forwarded::on_declined(&message, effects);
             return Ok(());
         }
         if message.msg_type == i32::from(MessageType::MsgAppResp) {
@@ -603,7 +608,7 @@ impl RaftNode {
         let tags = forwarded::tags(&message);
         let result = self.take_forwarded(message, effects);
         if matches!(result, Err(Refusal::NotNow(_))) {
-            forwarded::decline(self.raw.raft.id, from, tags, effects);
+            forwarded::decline(&self.raw.raft, from, tags, effects);
         }
         result
     }

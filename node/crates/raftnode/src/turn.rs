@@ -296,8 +296,8 @@ pub struct Effects {
     pub reads: Vec<ReadResult>,
     /// Proposals that were not appended or forwarded.
     pub dropped: Vec<Dropped>,
-    /// The tags of forwarded proposals that a peer had no room for. They are never appended.
-    pub declined: Vec<u64>,
+    /// The tags of forwarded proposals that a peer has dropped. They are never appended.
+    pub declined: Vec<(u64, DropReason)>,
     /// Set if the term, the role or the leader has changed.
     pub soft_state: Option<SoftState>,
     /// Set if conf results have changed the voters or learners, which are sorted.

@@ -5,6 +5,7 @@
 //! bootstrap, which also installs received databases, and [`Member`](crate::Member) receive all.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -340,10 +341,15 @@ impl Storage {
     }
 
     /// The commits of small batches are deferred while the file is smaller than this. Near the quota
-    /// its size must be current. With `--wal-dir`, only commits show that its own disk hangs.
+    /// its size must be current. If the log has another disk, only commits show that this one hangs.
     pub(crate) fn deferring_bytes_max(&self) -> u64 {
         const QUOTA_MARGIN_BYTES: u64 = 4 << 20;
-        if self.backend_batch_interval.is_some() || self.wal_dir.is_some() {
+        // Before the first start, that of the nearest parent.
+        let device = |dir: PathBuf| {
+            dir.ancestors().find_map(|path| Some(std::fs::metadata(path).ok()?.dev()))
+        };
+        let shares_disk = device(self.wal_dir()) == device(self.snap_dir());
+        if self.backend_batch_interval.is_some() || !shares_disk {
             return 0;
         }
         self.quota_bytes.map_or(u64::MAX, |quota| quota.saturating_sub(QUOTA_MARGIN_BYTES))

@@ -51,7 +51,7 @@ use crate::loops::raft_loop::RaftLoop;
 use crate::loops::received_databases::ReceivedDatabases;
 use crate::loops::snapshot_writer::{SnapshotInbox, SnapshotWriter};
 use crate::loops::snapshots::{self, PinnedSnapshots, Snapshots};
-use crate::loops::wal_writer::{WalInbox, WalMetrics, WalWriter};
+use crate::loops::wal_writer::{CommitSync, WalInbox, WalMetrics, WalWriter};
 use crate::member::Member;
 use crate::member::access::{PasswordHashing, VerifiedTokens};
 use crate::member::peer_api::MemberApi;
@@ -393,9 +393,13 @@ fn start_wal_writer(
     let wal = shared.wal_inbox.clone();
     let raft = shared.raft_inbox.clone();
     let lifecycle = shared.lifecycle.clone();
-    let commit_sync_after = (storage.deferring_bytes_max() > 0).then(|| storage.batch_interval());
+    let commit_sync = CommitSync {
+        interval: storage.batch_interval(),
+        progress: shared.progress.clone(),
+        committer: shared.committer.clone(),
+    };
     Loop::spawn("the WAL writer", Kind::Blocking, shared, |timer| {
-        writer.run(wal, raft, lifecycle, commit_sync_after, timer)
+        writer.run(wal, raft, lifecycle, Some(commit_sync), timer)
     })
 }
 

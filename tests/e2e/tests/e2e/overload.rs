@@ -184,27 +184,29 @@ fn a_budget_holds_after_a_restart_and_leaves_updates_and_other_prefixes_alone() 
 
 #[test]
 fn small_batches_are_committed_rarely_and_survive_a_forced_new_cluster() {
-    let Some(mut cluster) = start(1, &[]) else { return };
-    let member = &mut cluster.members[0];
-    let commits = || metric(&member.endpoint(), "etcd_disk_backend_commit_duration_seconds_count");
+    let Some(mut cluster) = start(3, &[]) else { return };
+    let follower = (cluster.leader() + 1) % 3;
+    let member = &cluster.members[follower];
+    let count =
+        |name| metric(&member.endpoint(), &format!("etcd_disk_{name}_duration_seconds_count"));
     let began = std::time::Instant::now();
-    let before = commits();
-    let keys = reports().take_while(|_| began.elapsed() < Duration::from_secs(1));
+    let before = count("backend_commit");
+    let keys = reports().take_while(|_| began.elapsed() < Duration::from_secs(2));
     for key in keys.take(200) {
         member.etcdctl().ok(&["put", &key, "v"]);
     }
-    // The start has commits of its own. With etcd's interval there would be about ten.
-    assert!(commits() - before <= 3.0 + began.elapsed().as_secs_f64() / 5.0);
-    let syncs = || metric(&member.endpoint(), "etcd_disk_wal_fsync_duration_seconds_count");
+    // The start has commits of its own. With etcd's interval there would be about twenty.
+    assert!(count("backend_commit") - before <= 8.0 + began.elapsed().as_secs_f64() / 5.0);
     put(member, LEASE, 3).unwrap();
-    // The commit index is synced after the next tick, unless that came before this line.
-    let with_entry = syncs();
+    // The commit index may also have been synced before this line.
+    let with_entry = count("wal_fsync");
     let since = std::time::Instant::now();
     eventually("the commit index in the log", PATIENCE, || {
-        let is_written = syncs() > with_entry || since.elapsed() > Duration::from_secs(2);
-        is_written.then_some(()).ok_or_else(String::new)
+        let is_synced = count("wal_fsync") > with_entry || since.elapsed() > Duration::from_secs(2);
+        is_synced.then_some(()).ok_or_else(String::new)
     });
-    member.kill();
+    cluster.members.iter_mut().for_each(|member| member.kill());
+    let member = &mut cluster.members[follower];
     member.flags.push("--force-new-cluster".to_owned());
     member.start();
     assert_eq!(member.etcdctl().ok(&["get", "--keys-only", LEASE]).trim(), LEASE);

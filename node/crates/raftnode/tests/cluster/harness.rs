@@ -166,7 +166,7 @@ pub(crate) struct Node {
     pub stopped: Option<Stop>,
     pub refused: Vec<String>,
     pub dropped: Vec<Dropped>,
-    pub declined: Vec<u64>,
+    pub declined: Vec<(u64, raftnode::DropReason)>,
     pub fetches: u64,
     pub seed: u64,
 }

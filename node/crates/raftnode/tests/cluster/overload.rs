@@ -1,6 +1,6 @@
 //! What a leader does with more than it or a follower can take.
 
-use raftnode::{Effects, Inputs, Payload, Proposal};
+use raftnode::{DropReason, Effects, Inputs, Payload, Proposal};
 use raftpb::{Entry, Message, MessageType};
 
 use crate::harness::{Cluster, UNAPPLIED_BYTES_MAX};
@@ -16,12 +16,12 @@ fn a_forwarded_proposal_that_is_dropped_gets_an_answer_unless_it_is_from_etcd() 
     cluster.node(1).cannot_apply = true;
     cluster.propose(2, put(UNAPPLIED_BYTES_MAX));
     cluster.settle();
-    assert_eq!(cluster.node(2).declined, [0_u64; 0]);
+    assert_eq!(cluster.node(2).declined, []);
     let last = cluster.node(1).raft.status().last_index;
 
     let tag = cluster.propose(2, put(1));
     cluster.settle();
-    assert_eq!(cluster.node(2).declined, [tag]);
+    assert_eq!(cluster.node(2).declined, [(tag, DropReason::TooManyUnapplied)]);
 
     let entries = vec![Entry { data: "k=v".into(), ..Entry::default() }];
     let messages = vec![Message { entries, ..message(MessageType::MsgProp, 3, 1, 0) }];
@@ -57,7 +57,7 @@ fn a_follower_whose_whole_window_was_lost_catches_up_after_one_heartbeat() {
 
 #[test]
 fn the_window_of_large_appends_fits_the_queues_and_that_of_small_ones_stays_wide() {
-    for (bytes, expected) in [(1 << 20, 32), (100, 100)] {
+    for (bytes, expected) in [(1_000_000, 32), (2_000_000, 16), (100, 100)] {
         let mut cluster = Cluster::new(&[1, 2, 3], 1);
         cluster.crash(1);
         cluster.restart_with(1, |config| config.unapplied_bytes_max = u64::MAX);

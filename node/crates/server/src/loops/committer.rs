@@ -68,6 +68,8 @@ pub struct Control {
     reclaimed_bytes_max: u64,
     /// Small batches are deferred while the file is smaller than this.
     deferring_bytes_max: u64,
+    /// See [`Control::set_has_other_voters`].
+    has_other_voters: AtomicBool,
     /// See [`CommitterThread::hurry`].
     hurried_index: AtomicU64,
     defragment: Waiters<Request>,
@@ -94,6 +96,7 @@ impl Default for Control {
             locks_memory: false,
             reclaimed_bytes_max: u64::MAX,
             deferring_bytes_max: 0,
+            has_other_voters: AtomicBool::default(),
             hurried_index: AtomicU64::default(),
             defragment: Waiters::default(),
             committed: Waiters::default(),
@@ -202,12 +205,22 @@ impl Control {
         }
     }
 
+    /// The only voter defers no commit: if its log is lost, its database is all that is left.
+    pub(crate) fn set_has_other_voters(&self, has_other_voters: bool) {
+        self.has_other_voters.store(has_other_voters, Ordering::Relaxed);
+    }
+
+    /// Whether small batches may wait for longer than the interval.
+    pub(crate) fn may_defer(&self) -> bool {
+        self.deferring_bytes_max > 0 && self.has_other_voters.load(Ordering::Relaxed)
+    }
+
     /// Whether a batch that is neither full nor requested may wait on.
-    fn defers(&self, backend: &Backend, first_change: Instant) -> bool {
-        backend.size_bytes() < self.deferring_bytes_max
+    fn defers(&self, backend: &Backend) -> bool {
+        self.may_defer()
+            && backend.size_bytes() < self.deferring_bytes_max
             && backend.committed_index() >= self.hurried_index.load(Ordering::Relaxed)
             && backend.uncommitted_bytes() < DEFERRED_BYTES_MAX
-            && first_change.elapsed() < DEFERRED_TIME_MAX
     }
 
     fn has_requests(&self) -> bool {
@@ -406,8 +419,13 @@ fn run(
             committer.wait_for_changes(RELEASE_INTERVAL);
             let since = first_change.unwrap_or_else(Instant::now);
             let has_changes = committer.wait(interval);
-            first_change = has_changes.then_some(since);
-            has_changes && (committer.is_due() || !control.defers(&backend, since))
+            // An open entry hides the changes, and must not make them new.
+            first_change = (has_changes || backend.uncommitted_bytes() > 0).then_some(since);
+            if first_change.is_some() && since.elapsed() >= DEFERRED_TIME_MAX.max(interval) {
+                backend.request_commit();
+                first_change = None;
+            }
+            has_changes && (committer.is_due() || !control.defers(&backend))
         };
         let stop = control.stop.load(Ordering::Relaxed);
         let waiting = control.committed.take();

@@ -195,6 +195,7 @@ impl RaftLoop {
         inputs.add_due_ticks(ticks);
         self.progress.ticked(self.node.may_be_deposed());
         self.progress.set_database_fails(self.committer.has_failed());
+        self.committer.set_has_other_voters(self.node.voters() > 1);
         self.pinned.drop_expired();
         inputs.is_fit_to_lead =
             Some(self.committer.is_writable() && !self.health.should_not_lead());
@@ -338,8 +339,8 @@ impl RaftLoop {
                 self.reject(dropped.tag, &dropped.reason);
             }
         }
-        for tag in effects.declined.drain(..) {
-            self.reject(tag, &DropReason::TooManyUnapplied);
+        for (tag, reason) in effects.declined.drain(..) {
+            self.reject(tag, &reason);
         }
         for peer in effects.snapshots_wanted.drain(..) {
             self.background.make_snapshot(peer);

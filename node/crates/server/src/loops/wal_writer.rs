@@ -16,11 +16,13 @@ use snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
 use workers::Timer;
 
+use crate::loops::committer;
 use crate::loops::inbox::Inbox;
 use crate::loops::lifecycle::Lifecycle;
 use crate::loops::raft_inbox::RaftInbox;
 use crate::loops::snapshot_writer::OwnSnapshot;
 use crate::loops::wal_activity::WalActivity;
+use crate::state::progress::RaftProgress;
 use metrics::Histogram;
 
 /// A sync of the log that takes longer is logged (etcd `warnSyncDuration`).
@@ -47,8 +49,8 @@ pub(crate) enum WalJob {
     Snapshot(OwnSnapshot),
     /// Writes the hard state again and syncs it, to test the disk.
     Test,
-    /// Syncs a commit index that no later write has synced.
-    Sync,
+    /// Makes this commit index durable, or a higher one.
+    Commit(u64),
 }
 
 /// The queue of the WAL writer. It needs no limit: raft limits the uncommitted bytes of a leader,
@@ -77,6 +79,21 @@ pub(crate) struct WalWriter {
     /// `--max-wals`
     pub max_wals: usize,
     pub metrics: Arc<WalMetrics>,
+}
+
+/// `--force-new-cluster` drops the entries after the commit index, unless the database has them. While
+/// its commits are deferred, that index is therefore synced when they would have been due.
+pub(crate) struct CommitSync {
+    pub interval: Duration,
+    pub progress: Arc<RaftProgress>,
+    pub committer: Arc<committer::Control>,
+}
+
+impl CommitSync {
+    fn due(&self, wal: &Wal, synced_at: Instant) -> Option<Instant> {
+        let is_behind = wal.has_unsynced() || wal.hard_state().commit < wal.last_index();
+        (is_behind && self.committer.may_defer()).then(|| synced_at + self.interval)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -150,7 +167,10 @@ impl WalWriter {
                     self.wal.save(Some(&state), &[])?;
                     must_sync = true;
                 }
-                WalJob::Sync => must_sync = true,
+                WalJob::Commit(index) => {
+                    self.save_commit(index)?;
+                    must_sync |= self.wal.has_unsynced();
+                }
                 // A received snapshot has overtaken it, and etcd starts from the last record.
                 WalJob::Snapshot(own) if self.wal.has_snapshot_after(own.snapshot.index()) => {
                     mark!("received snapshot overtakes an own snapshot");
@@ -238,9 +258,8 @@ impl WalWriter {
         }
     }
 
-    /// Writes the index of a snapshot as the commit index, since everything in a snapshot is
-    /// committed. A restart ignores snapshot records above the commit index in the log, and raft
-    /// would write that index only with its next write or tick.
+    /// Raises the commit index, which raft would write only with its next write or tick. A restart
+    /// ignores snapshot records above it.
     fn save_commit(&mut self, index: u64) -> Result<(), Error> {
         let mut state = self.wal.hard_state();
         if state.commit < index {
@@ -261,15 +280,12 @@ impl WalWriter {
     }
 
     /// Writes jobs until the inbox requests a stop or an error stops the member.
-    ///
-    /// `--force-new-cluster` drops the entries after the commit index, unless the database has them.
-    /// If its commits are deferred, that index is therefore synced `commit_sync_after` the last sync.
     pub(crate) async fn run(
         mut self,
         inbox: Arc<WalInbox>,
         raft: Arc<RaftInbox>,
         lifecycle: Arc<Lifecycle>,
-        commit_sync_after: Option<Duration>,
+        commit_sync: Option<CommitSync>,
         mut timer: Timer,
     ) {
         let mut jobs = Vec::new();
@@ -283,18 +299,19 @@ impl WalWriter {
             if self.metrics.activity.has_preallocation_error() {
                 until = until.min(preallocate_at + IDLE_PREALLOCATION_PAUSE);
             }
-            let sync_after = commit_sync_after.filter(|_| self.wal.has_unsynced());
-            let sync_at = sync_after.map(|after| synced_at + after);
+            let sync_at = commit_sync.as_ref().and_then(|sync| sync.due(&self.wal, synced_at));
             until = sync_at.map_or(until, |at| at.min(until));
             self.metrics.activity.set_began(None);
             inbox.wait(&mut timer, until).await;
+            // Before the jobs are taken, so that no later one has a lower commit index.
+            let committed = commit_sync.as_ref().map_or(0, |sync| sync.progress.committed());
             if inbox.take(&mut jobs) && jobs.is_empty() {
                 break;
             }
             let now = Instant::now();
             self.metrics.activity.set_began(Some(now));
             if sync_at.is_some_and(|at| now >= at) {
-                jobs.push(WalJob::Sync);
+                jobs.push(WalJob::Commit(committed));
             }
             if now >= purge_at {
                 purge_at = Instant::now() + PURGE_INTERVAL;
