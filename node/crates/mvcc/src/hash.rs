@@ -63,6 +63,8 @@ pub(crate) struct Hashing {
     /// For the hash of a compaction: the records at or below `compact_revision` that the index does
     /// not name. Another hash cannot distinguish them from those that a compaction is about to delete.
     stale: Option<BTreeSet<RecordKey>>,
+    /// The memory of the last chunk. A new megabyte for each would be copied and faulted in again.
+    spare: Vec<u8>,
 }
 
 /// What the next step does, and the key at which it begins.
@@ -98,6 +100,7 @@ impl Hashing {
             live_at: revision,
             crc: crc32c::crc32c(Bucket::Key.name()),
             stale: None,
+            spare: Vec::new(),
         }
     }
 
@@ -114,10 +117,10 @@ impl Hashing {
         records_max: usize,
         valid: impl Fn(&State, &Self) -> bool,
     ) -> Result<Option<bool>, Error> {
-        let chunk = match &self.phase {
-            Phase::Records(from) => self.read(&view_of(lock), from, records_max)?,
-            _ => Chunk::default(),
-        };
+        let mut chunk = Chunk { bytes: std::mem::take(&mut self.spare), ..Chunk::default() };
+        if let Phase::Records(from) = &self.phase {
+            self.read(&view_of(lock), from, records_max, &mut chunk)?;
+        }
         let state = lock.read();
         if !valid(&state, self) {
             return Ok(None);
@@ -202,8 +205,13 @@ impl Hashing {
         self.revision.saturating_add(1).max(0).to_be_bytes()
     }
 
-    fn read(&self, view: &View, from: &[u8], records_max: usize) -> Result<Chunk, Error> {
-        let mut chunk = Chunk::default();
+    fn read(
+        &self,
+        view: &View,
+        from: &[u8],
+        records_max: usize,
+        chunk: &mut Chunk,
+    ) -> Result<(), Error> {
         view.scan(Bucket::Key, from, Some(&self.end()), &mut |key, value| {
             if chunk.records.len() == records_max || chunk.bytes.len() >= CHUNK_BYTES {
                 chunk.next = Some(key.into());
@@ -214,11 +222,11 @@ impl Hashing {
             chunk.records.push((key.len(), value.len()));
             ControlFlow::Continue(())
         })?;
-        Ok(chunk)
+        Ok(())
     }
 
     /// Returns the next phase.
-    fn hash_chunk(&mut self, index: &Index, chunk: Chunk) -> Result<Phase, Error> {
+    fn hash_chunk(&mut self, index: &Index, mut chunk: Chunk) -> Result<Phase, Error> {
         let mut rest = &chunk.bytes[..];
         for (key_len, value_len) in chunk.records {
             let (record, later) = rest.split_at(key_len + value_len);
@@ -228,6 +236,8 @@ impl Hashing {
                 self.crc = crc32c::crc32c_append(self.crc, record);
             }
         }
+        chunk.bytes.clear();
+        self.spare = chunk.bytes;
         let has_stale = self.stale.as_ref().is_some_and(|stale| !stale.is_empty());
         Ok(match chunk.next {
             Some(next) => Phase::Records(next),
