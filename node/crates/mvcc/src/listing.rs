@@ -9,6 +9,9 @@ use prost::encoding::bytes as field;
 
 use crate::{Error, Revision};
 
+/// About 100 µs of encoding.
+const STEP_BYTES: usize = 128 << 10;
+
 /// The number of the field `kvs` in `RangeResponse`.
 const KVS: u32 = 2;
 
@@ -53,7 +56,9 @@ impl Listing {
 
     /// Appends [`Listing::encoded_len`] bytes: the field `kvs` of a `RangeResponse`. If the file was
     /// damaged after the first read, they end with zeros, which no client can decode.
-    pub fn encode(&self, buffer: &mut impl BufMut) {
+    ///
+    /// Calls `after_step` at short intervals, so that the caller can let other threads run.
+    pub fn encode(&self, buffer: &mut impl BufMut, after_step: impl Fn()) {
         let Some(settled) = &self.settled else {
             return;
         };
@@ -66,7 +71,11 @@ impl Listing {
             else {
                 break;
             };
+            let step = left / STEP_BYTES;
             left -= field::encoded_len(KVS, &record);
+            if left / STEP_BYTES != step {
+                after_step();
+            }
             field::encode(KVS, &record, buffer);
         }
         buffer.put_bytes(0, left);

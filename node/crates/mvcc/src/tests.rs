@@ -518,7 +518,7 @@ fn a_compaction_does_not_change_a_listing_that_is_not_sent_yet() {
     let last = store.put("a", "new");
     store.compact(last);
     let mut bytes = Vec::new();
-    listing.encode(&mut bytes);
+    listing.encode(&mut bytes, || ());
     assert_eq!(pb::RangeResponse::decode(&bytes[..]).unwrap().kvs, expected);
 }
 

@@ -507,6 +507,8 @@ impl mvcc::Meter for ReadMeter {
         if counted - held.bytes < READ_STEP_BYTES {
             return true;
         }
+        // No lock of the store is held while a result is counted.
+        server::give_way();
         self.lacks_room.set(!held.grow_up_to(&long.memory, long.held_max, counted));
         long.caller.strong_count() > 0 && !self.lacks_room()
     }

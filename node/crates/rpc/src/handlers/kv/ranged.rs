@@ -72,7 +72,7 @@ impl Message for Ranged {
     fn encode_raw(&self, buffer: &mut impl BufMut) {
         self.response.encode_raw(buffer);
         if let Some(listing) = &self.listing {
-            listing.encode(buffer);
+            listing.encode(buffer, server::give_way);
             end(listing).encode_raw(buffer);
         }
     }
