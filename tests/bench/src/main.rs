@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   main ── selects the command
-//!     ├── size      a large database, and many watchers, leases and keys, in etcd and in Quorate
+//!     ├── size      a large database, many of something, overload and growth, in etcd and in Quorate
 //!     └── compare   runs the same cases against three members of etcd and three of Quorate
 //!           ├── rows      the cases with their flags
 //!           ├── run       one program in one round
