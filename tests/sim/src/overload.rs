@@ -13,15 +13,12 @@ use simkernel::MachineId;
 
 use crate::calls::{REQUEST_BYTES_MAX, Reply, Request};
 use crate::clients::{Channel, any_member};
+use crate::settings::{OVERLOAD_TO_US, Overload};
 use crate::world::World;
-use crate::{Breakage, MILLISECOND_US, Options, SECOND_US, workloads};
+use crate::{MILLISECOND_US, SECOND_US, workloads};
 
 /// The members have a leader by then.
 const FROM_US: u64 = 5 * SECOND_US;
-pub(crate) const TO_US: u64 = 30 * SECOND_US;
-
-/// A tenth of it holds the writes that are under way when a limit begins, with their pages.
-pub(crate) const QUOTA_BYTES: u64 = 4 << 20;
 
 const VALUE_BYTES: u64 = REQUEST_BYTES_MAX - 1024;
 const RUNAWAY_CLIENTS: u64 = 3;
@@ -33,22 +30,6 @@ const REFUSALS: u64 = 30;
 const FLOOD_CLIENTS: u64 = 70;
 
 const PAUSE_US: u64 = 100 * MILLISECOND_US;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Overload {
-    Runaway,
-    Flood,
-}
-
-impl Overload {
-    pub(crate) fn of(seed: u64, options: Options) -> Option<Overload> {
-        match (options.breakage, options.scenario, seed % 16) {
-            (Breakage::NoLimit, ..) | (Breakage::Nothing, None, 0) => Some(Overload::Runaway),
-            (Breakage::Nothing, None, 1) => Some(Overload::Flood),
-            _ => None,
-        }
-    }
-}
 
 pub(crate) async fn run(world: Rc<World>) {
     let Some(overload) = world.settings.overload else { return };
@@ -66,7 +47,7 @@ pub(crate) async fn run(world: Rc<World>) {
 
 async fn write_next_to_it(world: &Rc<World>, has_ended: &Cell<bool>) {
     let channel = Channel::new(world);
-    while !has_ended.get() && world.now_us() < TO_US {
+    while !has_ended.get() && world.now_us() < OVERLOAD_TO_US {
         // Promptness does not hold next to such a client.
         world.headline(format_args!("a client writes next to the overload"));
         let machine = any_member(world);
@@ -87,7 +68,7 @@ async fn run_away(world: &Rc<World>) {
     };
     let refusals = Cell::new(0);
     let clients = (0..RUNAWAY_CLIENTS).map(async |_| {
-        while refusals.get() < REFUSALS && world.now_us() < TO_US {
+        while refusals.get() < REFUSALS && world.now_us() < OVERLOAD_TO_US {
             if create().await.is_err_and(|error| is_limit(&error)) {
                 refusals.update(|count| count + 1);
                 world.sleep(PAUSE_US).await;
@@ -97,13 +78,13 @@ async fn run_away(world: &Rc<World>) {
     join_all(clients).await;
     world.reach("runaway stopped");
     // A slow cluster may have left no time for the clean-up.
-    let has_time = world.now_us() + 10 * SECOND_US < TO_US;
+    let has_time = world.now_us() + 10 * SECOND_US < OVERLOAD_TO_US;
     let delete = workloads::delete("runaway/".into(), "runaway0".into(), false);
     // The properties check these replies, and the next put shows their effect.
     let _ = channel.call_as_root(any_member(world), Request::Kv(delete)).await;
     let _ = channel.call_as_root(any_member(world), Request::Compact(world.revision.get())).await;
     while has_time && let Err(error) = create().await {
-        if world.now_us() > TO_US {
+        if world.now_us() > OVERLOAD_TO_US {
             return world
                 .violate("fairness", format!("after its clean-up, a client gets: {error}"));
         }

@@ -5,7 +5,6 @@
 
 use platform::{Rng, SeededRng};
 
-use crate::overload::{self, Overload};
 use crate::{Breakage, MILLISECOND_US, Options, SECOND_US};
 
 /// The clock of a machine is off by at most this many millionths.
@@ -16,6 +15,12 @@ pub(crate) const SHORT_MEMORY: &str = "8MiB";
 
 /// The smaller of the two quotas.
 pub(crate) const SMALL_QUOTA_BYTES: u64 = 192 << 10;
+
+/// A tenth of it holds the writes that are under way when a limit begins, with their pages.
+const RUNAWAY_QUOTA_BYTES: u64 = 4 << 20;
+
+/// A runaway or a flood has ended by then.
+pub(crate) const OVERLOAD_TO_US: u64 = 30 * SECOND_US;
 
 /// A flag keeps its default in one of four runs, and otherwise has one of these values.
 const FLAGS: &[(&str, &[&str])] = &[
@@ -102,6 +107,23 @@ pub(crate) struct Settings {
     pub limits: Vec<(&'static str, u64)>,
 }
 
+/// The client with which a run begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Overload {
+    Runaway,
+    Flood,
+}
+
+impl Overload {
+    fn of(seed: u64, options: Options) -> Option<Overload> {
+        match (options.breakage, options.scenario, seed % 16) {
+            (Breakage::NoLimit, ..) | (Breakage::Nothing, None, 0) => Some(Overload::Runaway),
+            (Breakage::Nothing, None, 1) => Some(Overload::Flood),
+            _ => None,
+        }
+    }
+}
+
 impl Settings {
     /// Draws the settings, except those that the breakage or the overload needs.
     pub(crate) fn draw(rng: &mut SeededRng, seed: u64, options: Options) -> Settings {
@@ -136,7 +158,7 @@ impl Settings {
             settings.flags.push(("auto-withdraw", "false"));
         }
         if let Some(kind) = settings.overload {
-            settings.quota_bytes = (kind == Overload::Runaway).then_some(overload::QUOTA_BYTES);
+            settings.quota_bytes = (kind == Overload::Runaway).then_some(RUNAWAY_QUOTA_BYTES);
             // These would have a member delay or reject anybody, whatever the others write.
             settings.has_users = false;
             settings.memory = "4GiB";
@@ -150,7 +172,7 @@ impl Settings {
 
     /// Until then there is neither a fault nor a change of the membership.
     pub(crate) fn calm_until_us(&self) -> u64 {
-        self.overload.map_or(0, |_| overload::TO_US)
+        self.overload.map_or(0, |_| OVERLOAD_TO_US)
     }
 
     /// Whether each member reads all of its database several times in a run.
