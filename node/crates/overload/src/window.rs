@@ -33,7 +33,7 @@ const LANE_BYTES_MAX: u64 = 10 << 20;
 const QUEUE_TIME_MAX: Duration = Duration::from_millis(20);
 
 /// If single large writes are too slow and delay another flow, the next one rests for this part of
-/// their time. Disks and processors are then idle at times, and the flood loses a quarter at most.
+/// their time. Disks and processors are then idle at times, and the flood loses about a quarter.
 const REST_DIVISOR: u32 = 3;
 const REST_MAX: Duration = QUEUE_TIME_MAX;
 
@@ -221,7 +221,9 @@ impl<T> Window<T> {
         if latency > QUEUE_TIME_MAX + 2 * lone_latency {
             lane.bytes_max = lane.bytes_max.saturating_sub(ended_bytes / 2).max(LANE_BYTES_MIN);
             if is_shared && lane.proposed.is_empty() && ended_bytes > LANE_BYTES_MIN / 2 {
-                lane.rests_until = now + (latency / REST_DIVISOR).min(REST_MAX);
+                // Distant members are idle anyway while a lone write travels.
+                let rest = (latency / REST_DIVISOR).saturating_sub(2 * lone_latency);
+                lane.rests_until = now + rest.min(REST_MAX);
             }
         } else if !lane.waiting.is_empty() {
             lane.bytes_max = (lane.bytes_max + ended_bytes / 4).min(LANE_BYTES_MAX);
@@ -279,9 +281,10 @@ impl<T> Lane<T> {
         }
     }
 
-    /// A write of any size fits into an empty lane.
+    /// A write of any size fits into a lane that is nearly empty. A steady client may never leave it
+    /// quite empty.
     fn has_room(&self, now: Duration, bytes: u64) -> bool {
-        self.proposed.is_empty()
+        self.proposed_bytes < LANE_BYTES_MIN / 4
             || self.proposed_bytes + bytes <= self.bytes_max
             || now >= self.moved_at + POLL_INTERVAL
     }
