@@ -34,7 +34,7 @@ func connectToAPIServer(url, tokens string) *apiServer {
 func (s *apiServer) renew(ctx context.Context, lease int) error {
 	path := fmt.Sprintf("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/node-%d?fieldManager=bench", lease)
 	now := time.Now().UTC().Format("2006-01-02T15:04:05.000000Z")
-	object := fmt.Sprintf(`{"apiVersion":"coordination.k8s.io/v1","kind":"Lease","spec":{"renewTime":%q}}`, now)
+	object := fmt.Sprintf(`{"apiVersion":"coordination.k8s.io/v1","kind":"Lease","metadata":{"name":"node-%d"},"spec":{"renewTime":%q}}`, lease, now)
 	return s.send(ctx, s.leases, http.MethodPatch, path, "application/apply-patch+yaml", object)
 }
 
