@@ -14,6 +14,9 @@ use crate::size::store::{PREFIX, Store};
 /// There is one old backup for this many keys.
 const KEYS_PER_BACKUP: u64 = 3000;
 
+/// The most that `--retention-count` accepts.
+const RETENTION_COUNT_MAX: u64 = 10_000;
+
 /// Saves old backups while the store is empty. Returns the flags of their schedule, if there are any.
 pub(super) fn prepare(store: &Store, flags: &Flags, keys: u64) -> Result<Option<[String; 2]>> {
     if store.side != Side::Quorate {
@@ -24,7 +27,7 @@ pub(super) fn prepare(store: &Store, flags: &Flags, keys: u64) -> Result<Option<
     std::fs::create_dir(&dir)?;
     let place = [format!("--store={}", dir.display()), "--directory=old".to_owned()];
     for _ in 0..=keys / KEYS_PER_BACKUP {
-        schedule(program, store, &place, keys)?;
+        schedule(program, store, &place, RETENTION_COUNT_MAX)?;
     }
     Ok(Some(place))
 }
