@@ -56,7 +56,8 @@ pub(crate) fn add_machine(world: &World) -> MachineId {
     machine.observed = Some(WAL);
     machine.disk.set_ignore_syncs(world.options.breakage == Breakage::NoSync);
     // Some first starts are interrupted.
-    if world.one_in(12) && world.options.breakage == Breakage::Nothing {
+    let may_have_faults = world.now_us() >= world.settings.calm_until_us();
+    if world.one_in(12) && world.options.breakage == Breakage::Nothing && may_have_faults {
         machine.ambush = Some(Ambush { prefix: DATA, from: None, after: world.between(0..40) });
     }
     let node = Node { disk: machine.disk.clone(), ..Node::default() };
