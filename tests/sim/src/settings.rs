@@ -166,6 +166,8 @@ impl Settings {
             let kept = ["wal::", "mvcc::", "rpc::"];
             settings.limits.retain(|(name, _)| kept.iter().any(|start| name.starts_with(start)));
             settings.flags.retain(|(name, _)| !name.starts_with("compaction-"));
+            // Without it the quota counts free pages, and one commit can free a tenth of so small a file.
+            settings.flags.retain(|(name, _)| *name != "auto-defrag");
         }
         settings
     }

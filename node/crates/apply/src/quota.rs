@@ -52,7 +52,8 @@ impl Quota {
     /// Whether a request that needs `cost` bytes fits into the database.
     #[must_use]
     pub fn allows(&self, backend: &Backend, cost: u64) -> bool {
-        self.fits(backend.size_bytes(), backend.size_in_use_bytes(), cost)
+        // A reader holds the pages that a compaction has just replaced, and they must not raise the alarm.
+        self.fits(backend.size_bytes(), backend.tree_bytes(), cost)
     }
 
     /// The size of the file at which requests are rejected, however much of it is free.

@@ -51,6 +51,11 @@ impl Backend {
         self.shared.size_in_use_bytes.load(Ordering::Relaxed)
     }
 
+    /// [`Backend::size_in_use_bytes`] without the old pages that only readers still hold.
+    pub fn tree_bytes(&self) -> u64 {
+        self.shared.tree_bytes.load(Ordering::Relaxed)
+    }
+
     /// About the size of the changes that [`Backend::size_in_use_bytes`] does not include yet.
     pub fn uncommitted_bytes(&self) -> u64 {
         let layers = self.shared.layers.read();
@@ -157,6 +162,7 @@ pub(crate) struct Shared {
     pub(crate) full: AtomicBool,
     size_bytes: AtomicU64,
     size_in_use_bytes: AtomicU64,
+    tree_bytes: AtomicU64,
     uncovered_bytes: Mutex<Option<u64>>,
     committed_index: AtomicU64,
     commits: AtomicU64,
@@ -208,6 +214,7 @@ impl Shared {
             full: AtomicBool::new(false),
             size_bytes: AtomicU64::new(0),
             size_in_use_bytes: AtomicU64::new(0),
+            tree_bytes: AtomicU64::new(0),
             uncovered_bytes: Mutex::default(),
             committed_index: AtomicU64::new(applied.index),
             commits: AtomicU64::new(0),
@@ -284,6 +291,7 @@ impl Shared {
         let (size, in_use) = store.sizes();
         self.size_bytes.store(size, Ordering::Relaxed);
         self.size_in_use_bytes.store(in_use, Ordering::Relaxed);
+        self.tree_bytes.store(in_use.saturating_sub(store.held_bytes()), Ordering::Relaxed);
         let uncovered = store.uncovered_pages().map(|pages| pages * store.page_size as u64);
         *self.uncovered_bytes.lock() = uncovered;
     }
