@@ -30,6 +30,8 @@ pub(crate) struct Put {
 #[derive(Debug)]
 pub(crate) struct Space {
     counted_bytes_min: u64,
+    /// Readers hold so much for a moment after a commit, which must not be blamed on a prefix.
+    held_bytes_ignored: u64,
     has_budgets: bool,
     /// While this is false and there are no budgets, a write takes no lock.
     is_near_quota: AtomicBool,
@@ -47,6 +49,7 @@ impl Space {
         let quota_bytes = config.quota_bytes.unwrap_or(u64::MAX);
         Space {
             counted_bytes_min: Limits::counted_bytes_min(quota_bytes),
+            held_bytes_ignored: quota_bytes / 8,
             has_budgets: !config.prefix_budgets.is_empty(),
             is_near_quota: AtomicBool::new(false),
             rules: Mutex::new(Rules {
@@ -64,7 +67,7 @@ impl Space {
     /// Called by the applier after each batch. Only that thread may read the store under the lock,
     /// because no other one changes the store.
     pub(crate) fn judge(&self, applier: &apply::Applier, now: impl FnOnce() -> Duration) {
-        let used_bytes = used_bytes(applier.backend());
+        let used_bytes = self.used_bytes(applier.backend());
         let is_near_quota = used_bytes >= self.counted_bytes_min;
         if !is_near_quota && !self.is_near_quota.load(Ordering::Relaxed) {
             return;
@@ -98,7 +101,7 @@ impl Space {
             if let Some(refusal) = over_budget.filter(|_| is_new) {
                 return Err(refusal);
             }
-            let fill = fill(state, now);
+            let fill = self.fill(state, now);
             let limits = &mut self.rules.lock().limits;
             limits.relax(fill);
             // The first put of a transaction waits for all, which are applied together.
@@ -117,7 +120,7 @@ impl Space {
         if !self.is_active() {
             return Vec::new();
         }
-        let fill = fill(state, now);
+        let fill = self.fill(state, now);
         let mut rules = self.rules.lock();
         rules.limits.relax(fill);
         let budgets = rules.budgets.reached().map(|budget| (&budget.prefix[..], Stage::OverBudget));
@@ -128,6 +131,17 @@ impl Space {
     /// The budgets, for the results of scans.
     pub(crate) fn budgets(&self) -> MappedMutexGuard<'_, Budgets> {
         MutexGuard::map(self.rules.lock(), |rules| &mut rules.budgets)
+    }
+
+    fn fill(&self, state: &State, now: Duration) -> Fill {
+        let compact_revision = state.mvcc.compact_revision();
+        Fill { now, used_bytes: self.used_bytes(&state.backend), compact_revision }
+    }
+
+    /// A runaway writes a tenth of a small quota between two commits, so those bytes count too.
+    fn used_bytes(&self, backend: &backend::Backend) -> u64 {
+        let with_held = backend.size_in_use_bytes().saturating_sub(self.held_bytes_ignored);
+        backend.uncommitted_bytes() + backend.tree_bytes().max(with_held)
     }
 }
 
@@ -154,14 +168,4 @@ impl mvcc::Observer for Space {
 
 fn covered_bytes(limits: &Limits, puts: &[Put]) -> u64 {
     puts.iter().filter(|put| limits.covers(&put.key)).map(|put| put.bytes).sum()
-}
-
-fn fill(state: &State, now: Duration) -> Fill {
-    let compact_revision = state.mvcc.compact_revision();
-    Fill { now, used_bytes: used_bytes(&state.backend), compact_revision }
-}
-
-/// A runaway writes a tenth of a small quota between two commits, so those bytes count too.
-fn used_bytes(backend: &backend::Backend) -> u64 {
-    backend.uncommitted_bytes() + backend.size_in_use_bytes()
 }
