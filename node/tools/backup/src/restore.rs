@@ -102,9 +102,17 @@ impl Flags {
         given.filter(|dir| !dir.is_empty()).map(PathBuf::from)
     }
 
-    fn record(&self, directory: &NewDirectory, sha256: &str, revision: i64) -> Record {
+    /// With the ID of an earlier cluster, the backups of the new one would go to that one's directory.
+    /// The token of a finished restore is used only to recognise it.
+    fn token(&self, member: &Path) -> Result<String> {
+        let known = self.initial_cluster_token.clone().or_else(|| Record::read(member)?.token);
+        known.map_or_else(|| Ok(hex(random::<16>()?)), Ok)
+    }
+
+    fn record(&self, directory: &NewDirectory, token: &str, sha256: &str, revision: i64) -> Record {
         Record {
             member_id: directory.member().id.to_string(),
+            token: self.initial_cluster_token.is_none().then(|| token.to_owned()),
             sha256: sha256.to_ascii_lowercase(),
             target: self.target().map(|target| match target {
                 Target::Revision(revision) => format!("--revision={revision}"),
@@ -139,13 +147,12 @@ impl Flags {
 /// Returns the restored revision and its time as JSON, unless the data is restored already.
 pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     let urls = &flags.initial_advertise_peer_urls;
-    // With the ID of an earlier cluster, the backups of the new one would go to that one's directory.
-    let token = flags.initial_cluster_token.clone().unwrap_or(hex(random::<16>()?));
+    let finished = flags.data_dir.join("member");
+    let token = flags.token(&finished)?;
     let directory = NewDirectory::new(&flags.data_dir, &flags.name, urls, &token)?;
     let directory = directory.with_wal_dir(flags.wal_dir().as_deref())?;
-    let finished = flags.data_dir.join("member");
     if finished.try_exists()? {
-        return check_restored(flags, &directory, &finished, progress);
+        return check_restored(flags, &directory, &token, &finished, progress);
     }
     progress.step("connecting to the store");
     let store = Store::open(&flags.store)?;
@@ -175,7 +182,8 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     let seen = seen::highest_revision(&store, &key).max(flags.seen_revision.unwrap_or(0));
     let raised = mvcc::unused_revision(revision.max(seen), Timestamp::now().as_microsecond());
     mvcc::raise_revision(&mut database.writer, raised);
-    directory.add_file(record::FILE, &flags.record(&directory, &sha256, revision).encode()?)?;
+    let record = flags.record(&directory, &token, &sha256, revision);
+    directory.add_file(record::FILE, &record.encode()?)?;
     directory.finish(&mut database)?;
     let cluster_id = format!("{:016x}", directory.cluster_id());
     let result = json!({"revision": revision, "time": time, "keys": keys,
@@ -194,6 +202,7 @@ fn snapshot_time(store: &Store, key: &str) -> Option<Timestamp> {
 fn check_restored(
     flags: &Flags,
     directory: &NewDirectory,
+    token: &str,
     member: &Path,
     progress: &Progress,
 ) -> Result<String> {
@@ -207,9 +216,11 @@ fn check_restored(
     let is_same_member = found.member_id == directory.member().id.to_string();
     ensure!(is_same_member, refusal("the data of another member"));
     let mut revision = found.revision;
-    // The operator names the snapshot. Its Pod may start again when the member has run, and must
-    // not depend on the store then.
-    let sha256 = if let Some(sha256) = &flags.sha256 {
+    // The operator names the snapshot and the token. Its Pod may start again when the member has
+    // run, and must not depend on the store then.
+    let sha256 = if let Some(sha256) = &flags.sha256
+        && flags.initial_cluster_token.is_some()
+    {
         sha256.clone()
     } else {
         let wal_dir = flags.wal_dir().unwrap_or_else(|| member.join("wal"));
@@ -223,7 +234,7 @@ fn check_restored(
         sha256
     };
     ensure!(
-        found == flags.record(directory, &sha256, revision),
+        found == flags.record(directory, token, &sha256, revision),
         refusal(&format!(
             "revision {} from a restore with another snapshot, target or flag",
             found.revision

@@ -18,6 +18,9 @@ pub(super) const FILE: &str = "restore.json";
 pub(super) struct Record {
     #[serde(rename = "memberID")]
     pub(super) member_id: String,
+    /// The random token from which that ID is derived; `None` if a flag gave the token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) token: Option<String>,
     /// Of the stored snapshot, in lower case.
     pub(super) sha256: String,
     /// The flag that names the point in the archive.
