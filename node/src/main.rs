@@ -70,6 +70,9 @@ fn dispatch(arguments: &[String]) -> ExitCode {
                 .unwrap_or_else(|error| command(Err(error), 2))
         }
         Some("repair") => command(repair::main(&arguments[1..], repair_settings::read), 2),
+        Some("service") => {
+            command(repair::service::main(&arguments[1..], repair_settings::read), 2)
+        }
         // Like every other error of this command.
         Some("util") => command(util::main(&arguments[1..]), 1),
         Some(name @ ("grpc-proxy" | "gateway")) => usage(&format!(

@@ -3,6 +3,7 @@
 import json
 import re
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 import cis
 from machine import Machine
@@ -65,19 +66,33 @@ class Backups(unittest.TestCase):
             machine.power_off()
 
         first, *others = [self.configured(number) for number in (1, 2, 3)]
-        first.run(f"time={time}\n" + manual("Restore a point in time", PAGE))
-        add = manual("Add the other members", PAGE)
-        with self.assertRaisesRegex(AssertionError, "start the member as usual"):
-            others[0].run(add)
-        others[0].run(add.splitlines()[-1])
-        for machine in others:
-            machine.run(add)
+        restore = f"time={time}\n" + manual("Restore a point in time", PAGE)
+        first.run(restore)
+        with self.assertRaisesRegex(AssertionError, "would make a second cluster"):
+            others[0].run(restore)
+        self.join(others, manual("Add the other members", PAGE))
         self.assertEqual(others[1].run(WITH_SETTINGS + "etcdctl get key"), "key\nkept")
-        explain = WITH_SETTINGS + "quorate explain"
-        eventually(lambda: self.assertIn("3 voters, 3 healthy", first.run(explain)))
         for machine in (first, others[0]):
             self.assertEqual(cis.failed_on(machine, "/var/lib/etcd/default"), [])
         eventually(lambda: self.assertEqual(first.run(LIST).count("cluster "), 2))
+
+        # Only root may write to the place of the new directories.
+        others[0].run("""systemctl stop etcd; mv /var/lib/etcd/default /root
+            mkdir -p /srv/data /srv/log
+            echo ETCD_DATA_DIR=/srv/data >> /etc/default/etcd
+            echo 'DAEMON_ARGS="--wal-dir /srv/log"' >> /etc/default/etcd""")
+        others[0].run(manual("Replace the member", "replace-a-member"))
+        self.await_three_voters(others[0])
+
+        for machine in (first, *others):
+            machine.run("systemctl stop etcd")
+        first.run("""recover="quorate util recover --data-dir /var/lib/etcd/default"
+            eval "$($recover | tail -n 1)"
+            systemctl start etcd""")
+        for machine in others:
+            machine.run("rm -rf /var/lib/etcd/default /srv/data /srv/log/*")
+        page = "../on-call/lost-quorum-on-machines"
+        self.join(others, manual("Add the other members", page))
 
     def test_the_image_under_kubeadm_is_saved_and_restored(self) -> None:
         machine = self.control_plane()
@@ -94,6 +109,18 @@ class Backups(unittest.TestCase):
         value = eventually(lambda: machine.run(WITH_SETTINGS + "etcdctl get key"))
         self.assertEqual(value, "key\nkept")
         self.assertEqual(machine.unit(), "disabled inactive")
+
+    def join(self, machines: list[Machine], command: str) -> None:
+        """Runs the command on all machines at once."""
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda machine: machine.run(command), machines))
+        for machine in machines:
+            self.assertEqual(machine.unit(), "enabled active")
+        self.await_three_voters(machines[0])
+
+    def await_three_voters(self, machine: Machine) -> None:
+        explain = WITH_SETTINGS + "quorate explain"
+        eventually(lambda: self.assertIn("3 voters, 3 healthy", machine.run(explain)))
 
     def configured(self, number: int) -> Machine:
         machine = self.installed(number)

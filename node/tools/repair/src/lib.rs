@@ -10,27 +10,34 @@
 //!     ├── plan ────── pure: the next step, or why there is none
 //!     ├── cluster ─── the members and their health; the membership changes
 //!     ├── learner ─── the member as a child process
+//!     ├── unit ────── or the member under systemd, with the variables from `environment`
 //!     └── directory ─ the files, changed as their owner; `record` is the file of the repair
 //! ```
 //!
 //! The next step follows from the observations and the record alone, so the command can be repeated
 //! after an interruption at any point. A member with a log ignores `--initial-cluster` and its state,
 //! so the new one starts with the settings of the old one.
+//!
+//! [`service`] runs the same loop with the settings of `etcd.service`. A join is a repair that has no
+//! member to remove and no files to keep.
 #![forbid(unsafe_code)]
 
 mod cluster;
 mod directory;
+mod environment;
 mod learner;
 mod owner;
 mod plan;
 mod record;
 mod run;
+pub mod service;
 mod settings;
+mod unit;
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use clap::{CommandFactory as _, Parser};
+use clap::{Args, CommandFactory as _, Parser};
 
 pub use record::RECORD_FILE;
 pub use settings::{Certificates, Settings};
@@ -53,14 +60,21 @@ struct Flags {
     /// Replace the member also if its log can be read, if its directories do not exist, or if the cluster does not list it
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    steps: StepFlags,
+    /// The flags of the member, such as --config-file; its ETCD_ variables apply too
+    #[arg(last = true, value_name = "MEMBER_FLAGS")]
+    member: Vec<String>,
+}
+
+#[derive(Args)]
+#[group(skip)]
+struct StepFlags {
     /// How long one step may wait, such as for the learner to catch up
     #[arg(long, value_name = "SECONDS", default_value = "1800", value_parser = cli::number(1..=u32::MAX))]
     wait_seconds: u32,
     #[command(flatten)]
     connect: connect::Flags,
-    /// The flags of the member, such as --config-file; its ETCD_ variables apply too
-    #[arg(last = true, value_name = "MEMBER_FLAGS")]
-    member: Vec<String>,
 }
 
 /// The command line, from which shell completions and manual pages are generated.
@@ -75,11 +89,16 @@ pub fn definition() -> clap::Command {
 pub fn main(arguments: &[String], read: ReadSettings) -> Result<()> {
     let flags: Flags = cli::parse(arguments)?;
     let settings = read(&flags.member).context("cannot use the settings of the member")?;
-    let options = run::Options {
-        force: flags.force,
-        wait: Duration::from_secs(flags.wait_seconds.into()),
-        connect: flags.connect,
-        member_flags: flags.member,
-    };
-    run::repair(&settings, options)
+    let options = flags.steps.into_options();
+    run::repair(
+        &settings,
+        run::Options { force: flags.force, member_flags: flags.member, ..options },
+    )
+}
+
+impl StepFlags {
+    fn into_options(self) -> run::Options {
+        let wait = Duration::from_secs(self.wait_seconds.into());
+        run::Options { wait, connect: self.connect, ..run::Options::default() }
+    }
 }

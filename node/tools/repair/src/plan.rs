@@ -28,7 +28,11 @@ pub(crate) struct Own<'a> {
     pub(crate) name: &'a str,
     pub(crate) peer_urls: &'a [String],
     pub(crate) max_learners: usize,
+    /// The peer URLs of the other members of `--initial-cluster`.
+    pub(crate) other_peers: Vec<String>,
     pub(crate) force: bool,
+    /// The member is new: it has no files, and the cluster does not list it.
+    pub(crate) is_join: bool,
     /// The member runs as a child of this command, and so stops at its end.
     pub(crate) is_child: bool,
 }
@@ -125,7 +129,8 @@ pub(crate) fn plan(
     check_identity(own, record, files, cluster).map_err(Obstacle::Refuse)?;
     let listed = cluster.with_urls(own.peer_urls);
     let Some(record) = record else {
-        return begin(own, false, files, cluster);
+        check_files(own, files)?;
+        return begin(own, None, files, cluster);
     };
     if let Some(new) = record.new.map(MemberId) {
         let has_log = match files.log {
@@ -138,7 +143,7 @@ pub(crate) fn plan(
                 catch_up(own, record, member, files, cluster)
             }
             // The new member may have acknowledged entries, so it is replaced in turn.
-            _ => begin(own, record.is_voter, files, cluster),
+            _ => begin(own, Some(record), files, cluster),
         };
     }
     match listed {
@@ -151,13 +156,14 @@ pub(crate) fn plan(
         }
         // Somebody else has replaced it.
         Some(other) if is_started(other) || !other.is_learner => {
-            begin(own, record.is_voter, files, cluster)
+            begin(own, Some(record), files, cluster)
         }
         _ if files.log == Log::InUse => Err(Obstacle::Refuse(IN_USE.to_owned())),
         _ if !files.is_empty => Ok(Action::Keep),
         Some(learner) => Ok(Action::Create(learner.id)),
         None => {
             allows(&cluster.view(), Step::AddLearner, cluster)?;
+            check_learners(own, &cluster.view()).map_err(Obstacle::Wait)?;
             Ok(Action::Change(Change::AddLearner))
         }
     }
@@ -165,8 +171,24 @@ pub(crate) fn plan(
 
 const IN_USE: &str = "the member is running: a process has its peer port or its database; stop it first, and let no second `quorate repair` run";
 
-/// The checks that need no cluster.
-pub(crate) fn check_replaceable(own: &Own<'_>, files: &Files) -> Result<(), Obstacle> {
+/// The checks before the first step that need no cluster.
+pub(crate) fn check_files(own: &Own<'_>, files: &Files) -> Result<(), Obstacle> {
+    if !own.is_join {
+        return check_replaceable(own, files);
+    }
+    let reason = match files.log {
+        Log::InUse => {
+            "the member is running: a process has its peer port or its database; if it has joined already, nothing is left to do, and otherwise stop it and move its data directory away"
+        }
+        _ if files.is_empty => return Ok(()),
+        _ => {
+            "the member has data, but only an empty one can join; if the data is from before a restore or a recovery, move the data directory away, and the files of --wal-dir too"
+        }
+    };
+    Err(Obstacle::Refuse(reason.to_owned()))
+}
+
+fn check_replaceable(own: &Own<'_>, files: &Files) -> Result<(), Obstacle> {
     match files.log {
         Log::InUse => Err(Obstacle::Refuse(IN_USE.to_owned())),
         Log::Intact { member, .. } if !own.force => Err(Obstacle::Refuse(format!(
@@ -246,7 +268,7 @@ fn check_versions(old: Option<MemberId>, cluster: &Observed) -> Result<(), Strin
 /// Checks everything that could stop the repair after the removal, as far as it is known before.
 fn begin(
     own: &Own<'_>,
-    was_voter: bool,
+    record: Option<&Record>,
     files: &Files,
     cluster: &Observed,
 ) -> Result<Action, Obstacle> {
@@ -255,8 +277,19 @@ fn begin(
     let old = listed.map(|member| member.id);
     let refuse = |reason| Err(Obstacle::Refuse(reason));
     check_versions(old, cluster).map_err(Obstacle::Refuse)?;
+    // A join removes only the learner that it has added, if that has lost its log.
+    let added = record.and_then(|record| record.new);
     match listed {
+        Some(member) if own.is_join && Some(member.id.0) != added => {
+            return refuse(format!(
+                "cluster {:x} already has member {} at {}; if this is the right cluster and that member has lost its data, run `quorate service repair`",
+                cluster.id,
+                member.id,
+                own.peer_urls.join(",")
+            ));
+        }
         Some(member) => check_removal(member, cluster)?,
+        None if own.is_join => check_peers(own, cluster).map_err(Obstacle::Refuse)?,
         None if own.force => {}
         None => {
             return refuse(format!(
@@ -269,12 +302,9 @@ fn begin(
     let mut after = cluster.view();
     after.members.retain(|member| Some(MemberId(member.id.0)) != old);
     allows(&after, Step::AddLearner, cluster)?;
-    let learners = after.members.len() - after.voters().count();
-    if learners >= own.max_learners {
-        return refuse(format!(
-            "the cluster has {learners} other learners, and --max-learners={} allows no more; promote or remove one first",
-            own.max_learners
-        ));
+    // A join has removed nothing, so it can wait while another machine is the learner.
+    if !own.is_join {
+        check_learners(own, &after).map_err(Obstacle::Refuse)?;
     }
     if let Some(corrupt) = cluster.answers.iter().find(|answer| answer.is_corrupt()) {
         return refuse(format!(
@@ -283,7 +313,31 @@ fn begin(
         ));
     }
     check_space(files, cluster)?;
+    let was_voter = record.is_some_and(|record| record.is_voter);
     Ok(Action::Begin { old, is_voter: was_voter || listed.is_none_or(|member| !member.is_learner) })
+}
+
+/// An empty directory has no cluster ID, so only the settings show that the endpoints are wrong.
+fn check_peers(own: &Own<'_>, cluster: &Observed) -> Result<(), String> {
+    let mut listed = cluster.members.iter().flat_map(|member| &member.peer_urls);
+    if own.other_peers.is_empty() || listed.any(|url| own.other_peers.contains(url)) {
+        return Ok(());
+    }
+    Err(format!(
+        "the endpoints belong to cluster {:x}, which has no member of --initial-cluster; correct --endpoints, ETCDCTL_ENDPOINTS or ETCD_INITIAL_CLUSTER",
+        cluster.id
+    ))
+}
+
+fn check_learners(own: &Own<'_>, view: &View) -> Result<(), String> {
+    let learners = view.members.len() - view.voters().count();
+    if learners >= own.max_learners {
+        return Err(format!(
+            "the cluster has {learners} other learners, and --max-learners={} allows no more; one of them must be promoted or removed first",
+            own.max_learners
+        ));
+    }
+    Ok(())
 }
 
 fn check_space(files: &Files, cluster: &Observed) -> Result<(), Obstacle> {

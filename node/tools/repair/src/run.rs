@@ -19,6 +19,7 @@ use crate::owner::Owner;
 use crate::plan::{self, Action, Change, Files, Log, Observed, Obstacle, Own};
 use crate::record::Record;
 use crate::settings::Settings;
+use crate::unit::{Starting, Unit};
 
 /// The pause before the next observation, after an obstacle.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -32,11 +33,15 @@ const BEGIN_WAIT_MAX: Duration = Duration::from_secs(15);
 /// A supervisor starts the damaged member again and again, and each start has the ports for a moment.
 const FAILING_START_MAX: Duration = Duration::from_secs(3);
 
+#[derive(Default)]
 pub(crate) struct Options {
     pub(crate) force: bool,
+    pub(crate) is_join: bool,
     pub(crate) wait: Duration,
     pub(crate) connect: connect::Flags,
     pub(crate) member_flags: Vec<String>,
+    /// Runs the member, in the place of a child process with `member_flags`.
+    pub(crate) unit: Option<Unit>,
 }
 
 struct Repair<'a> {
@@ -48,6 +53,7 @@ struct Repair<'a> {
     files: Files,
     claim: Option<Claim>,
     learner: Option<Learner>,
+    starting: Option<Starting>,
 }
 
 /// The result of one turn of the loop.
@@ -59,11 +65,7 @@ enum Turn {
 
 pub(crate) fn repair(settings: &Settings, options: Options) -> Result<()> {
     let config = &settings.member;
-    ensure!(
-        !config.cluster.force_new_cluster,
-        "with --force-new-cluster the member would leave its cluster at each start; remove that setting"
-    );
-    config.transport.peer_tls.check().context("TLS for connections to peers")?;
+    check_settings(config)?;
     let mut repair = Repair {
         settings,
         options,
@@ -72,6 +74,7 @@ pub(crate) fn repair(settings: &Settings, options: Options) -> Result<()> {
         files: Files::in_use(),
         claim: None,
         learner: None,
+        starting: None,
     };
     let runtime = Builder::new_current_thread().enable_all().build().context("the runtime")?;
     let result = repair.run(&runtime);
@@ -80,10 +83,31 @@ pub(crate) fn repair(settings: &Settings, options: Options) -> Result<()> {
     result.map_err(|error| {
         let state = match repair.record {
             None => "Nothing was changed",
+            Some(_) if repair.options.is_join => "The join is not finished: repeat this command",
             Some(_) => "The repair is not finished: repeat this command",
         };
         anyhow!("{}. {state}", printable(&format!("{error:#}")))
     })
+}
+
+/// Rejects settings with which the member could not stay in a cluster.
+pub(crate) fn check_settings(config: &Config) -> Result<()> {
+    ensure!(
+        !config.cluster.force_new_cluster,
+        "with --force-new-cluster the member would leave its cluster at each start; remove that setting"
+    );
+    config.transport.peer_tls.check().context("TLS for connections to peers")?;
+    Ok(())
+}
+
+/// The peer URLs of the other members of `--initial-cluster`.
+pub(crate) fn other_peers(config: &Config) -> Vec<String> {
+    let cluster = &config.cluster;
+    let others = cluster
+        .initial_cluster
+        .iter()
+        .filter(|(name, url)| *name != cluster.name && !cluster.advertise_peer_urls.contains(url));
+    others.map(|(_, url)| url.clone()).collect()
 }
 
 impl<'a> Repair<'a> {
@@ -95,14 +119,14 @@ impl<'a> Repair<'a> {
             self.look()?;
         }
         if self.record.is_none()
-            && let Err(Obstacle::Refuse(reason)) = plan::check_replaceable(&self.own(), &self.files)
+            && let Err(Obstacle::Refuse(reason)) = plan::check_files(&self.own(), &self.files)
         {
             bail!(reason);
         }
         // With a mistyped path or a volume that is not mounted, an intact member looks lost.
         let dir = &self.storage().data_dir;
         ensure!(
-            self.options.force || dir.exists(),
+            self.options.force || self.options.is_join || dir.exists(),
             "{} does not exist; correct --data-dir or mount its volume, or add --force if the directory is lost",
             std::path::absolute(dir)?.display()
         );
@@ -152,6 +176,10 @@ impl<'a> Repair<'a> {
         let own_urls = &self.config().cluster.advertise_peer_urls;
         let observed = match cluster.observe(own_urls).await {
             Ok(observed) => observed,
+            // After its promotion, the quorum may depend on this member.
+            Err(_) if self.options.unit.is_some() && self.is_new_member_stopped() => {
+                return self.start().map(|()| Turn::Progress);
+            }
             Err(failures) => return without_quorum(&failures),
         };
         let action = match plan::plan(&self.own(), self.record.as_ref(), &self.files, &observed) {
@@ -173,6 +201,14 @@ impl<'a> Repair<'a> {
             Action::Create(id) => return self.create(id, &observed).await,
             Action::Start => self.start()?,
             Action::Finish { member, is_voter } => {
+                if self.options.unit.is_some() && self.is_new_member_stopped() {
+                    self.start()?;
+                }
+                if let Some(starting) = &mut self.starting
+                    && !starting.is_ready()?
+                {
+                    return Ok(Turn::Wait("etcd.service is not ready yet".to_owned()));
+                }
                 self.finish(member, is_voter)?;
                 let mut errors = observed.answers.iter().flat_map(|answer| &answer.errors);
                 if errors.any(|error| error.contains("alarm:CORRUPT")) {
@@ -189,6 +225,10 @@ impl<'a> Repair<'a> {
 
     /// Updates the state of the files, which only a process with the peer ports can change.
     fn look(&mut self) -> Result<()> {
+        if let Some(starting) = &mut self.starting {
+            // The ports stay free for systemd, which also starts the member again if it fails.
+            return starting.is_ready().map(drop);
+        }
         let mut ended = None;
         if let Some(learner) = &mut self.learner {
             ended = learner.ended()?;
@@ -234,7 +274,11 @@ impl<'a> Repair<'a> {
             _ => "--force is set",
         };
         let name = &self.config().cluster.name;
-        show("replacing", &format!("{name} of cluster {:x}: {reason}", observed.id));
+        if self.options.is_join {
+            show("joining", &format!("cluster {:x} as {name}", observed.id));
+        } else {
+            show("replacing", &format!("{name} of cluster {:x}: {reason}", observed.id));
+        }
         Ok(())
     }
 
@@ -254,6 +298,10 @@ impl<'a> Repair<'a> {
             Ok(start) => start,
             Err(error) => return Ok(Turn::Wait(format!("{error:#}"))),
         };
+        if let Some(unit) = &self.options.unit {
+            // Only root may be able to write to a new volume for the log.
+            unit.take_files(&config.storage)?;
+        }
         self.write(Record { new: Some(id.0), ..self.record().clone() })?;
         self.owner.run(|| directory::create(config, start))?;
         self.files = directory::inspect(&config.storage)?;
@@ -266,8 +314,16 @@ impl<'a> Repair<'a> {
 
     fn start(&mut self) -> Result<()> {
         let data_dir = &self.storage().data_dir;
+        if let Some(unit) = &self.options.unit {
+            unit.take_files(self.storage())?;
+        }
         self.claim = None;
         self.files = Files::in_use();
+        if let Some(unit) = &self.options.unit {
+            self.starting = Some(unit.start()?);
+            show("starting", "etcd.service");
+            return Ok(());
+        }
         self.learner = Some(Learner::start(&self.options.member_flags, data_dir, self.owner)?);
         let log = learner::log_path(data_dir);
         let _ =
@@ -284,8 +340,9 @@ impl<'a> Repair<'a> {
         })?;
         let name = &self.config().cluster.name;
         let role = if is_voter { "a voter" } else { "a learner, as before," };
-        show("repaired", &format!("{name} is {role} with the ID {member}"));
-        if self.owner.is_guessed_root {
+        let result = if self.options.is_join { "joined" } else { "repaired" };
+        show(result, &format!("{name} is {role} with the ID {member}"));
+        if self.owner.is_guessed_root && self.options.unit.is_none() {
             let dir = data_dir.display();
             show("next", &format!("if the member does not run as root: chown -R USER: {dir}"));
         }
@@ -297,6 +354,12 @@ impl<'a> Repair<'a> {
             show("next", &format!("when the cluster works, delete {}", kept.display()));
         }
         Ok(())
+    }
+
+    /// Whether the log is the one that this repair has created, and no process has it.
+    fn is_new_member_stopped(&self) -> bool {
+        let new = self.record.as_ref().and_then(|record| record.new);
+        matches!(self.files.log, Log::Intact { member, .. } if Some(member.0) == new)
     }
 
     fn write(&mut self, record: Record) -> Result<()> {
@@ -325,7 +388,9 @@ impl<'a> Repair<'a> {
             name: &cluster.name,
             peer_urls: &cluster.advertise_peer_urls,
             max_learners: cluster.max_learners,
+            other_peers: other_peers(self.config()),
             force: self.options.force,
+            is_join: self.options.is_join,
             is_child: self.learner.is_some(),
         }
     }
@@ -366,6 +431,6 @@ fn show_change(change: Change, own_urls: &[String]) {
 }
 
 /// A closed output must not interrupt the repair.
-fn show(word: &str, text: &str) {
+pub(crate) fn show(word: &str, text: &str) {
     let _ = writeln!(io::stdout(), "{word:<11}{}", printable(text));
 }

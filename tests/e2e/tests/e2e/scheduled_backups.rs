@@ -2,6 +2,8 @@
 //!
 //! `tests/release/test_backups.py` runs it under systemd.
 
+mod machines;
+
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};

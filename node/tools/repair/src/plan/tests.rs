@@ -7,6 +7,7 @@ const NEW: MemberId = MemberId(9);
 /// The inputs of a plan for `m1`, which has lost its log; the other voters are healthy.
 struct World {
     force: bool,
+    is_join: bool,
     record: Option<Record>,
     files: Files,
     cluster: Observed,
@@ -32,6 +33,7 @@ impl World {
         let log = Log::Unusable("lost".to_owned());
         World {
             force: false,
+            is_join: false,
             record: None,
             files: Files {
                 log,
@@ -43,9 +45,27 @@ impl World {
         }
     }
 
+    /// `m1` has no files, and `m2` is the only member.
+    fn restored() -> World {
+        let mut world = World::of(2);
+        world.is_join = true;
+        world.cluster.members.remove(0);
+        world.files.members.clear();
+        world.files.is_empty = true;
+        world
+    }
+
     fn plan(&self) -> Result<Action, Obstacle> {
         let peer_urls = &member(1).peer_urls;
-        let own = Own { name: "m1", peer_urls, max_learners: 1, force: self.force, is_child: true };
+        let own = Own {
+            name: "m1",
+            peer_urls,
+            max_learners: 1,
+            other_peers: member(2).peer_urls,
+            force: self.force,
+            is_join: self.is_join,
+            is_child: !self.is_join,
+        };
         plan(&own, self.record.as_ref(), &self.files, &self.cluster)
     }
 
@@ -123,6 +143,47 @@ fn a_voter_is_removed_before_its_files_move_and_returns_as_a_voter() {
         assert_eq!(world.step(), expected);
     }
     world.assert_refuses("is running");
+}
+
+#[test]
+fn a_join_waits_for_another_learner_and_makes_a_second_voter() {
+    let mut world = World::restored();
+    world.cluster.members.push(Member { is_learner: true, ..member(3) });
+    assert_eq!(world.step(), Action::Begin { old: None, is_voter: true });
+    world.assert_waits("--max-learners");
+    world.cluster.members.pop();
+    for expected in [
+        Action::Change(Change::AddLearner),
+        Action::Create(NEW),
+        Action::Start,
+        Action::Change(Change::Promote(NEW)),
+        Action::Finish { member: NEW, is_voter: true },
+    ] {
+        assert_eq!(world.step(), expected);
+    }
+    world.assert_refuses("has joined already");
+}
+
+#[test]
+fn a_join_moves_no_old_files_and_removes_only_its_own_learner() {
+    let refuses = |reason, prepare: fn(&mut World)| {
+        let mut world = World::restored();
+        prepare(&mut world);
+        world.assert_refuses(reason);
+    };
+    refuses("has data", |world| world.files.is_empty = false);
+    refuses("already has member 1", |world| world.cluster.members.push(member(1)));
+    refuses("already has member 1", |world| {
+        world.step();
+        world.cluster.members.push(member(1));
+    });
+    refuses("no member of --initial-cluster", |world| {
+        world.cluster.members[0].peer_urls = member(7).peer_urls;
+    });
+    let mut world = World::restored().after(&Action::Create(NEW));
+    world.files.log = Log::Unusable("lost".to_owned());
+    assert_eq!(world.step(), Action::Begin { old: Some(NEW), is_voter: true });
+    world.after(&Action::Finish { member: NEW, is_voter: true });
 }
 
 #[test]
