@@ -4,6 +4,9 @@ const CLUSTER: u64 = 0xc;
 const OLD: MemberId = MemberId(1);
 const NEW: MemberId = MemberId(9);
 
+/// A whole repair has eight steps.
+const STEPS_MAX: usize = 16;
+
 /// The inputs of a plan for `m1`, which has lost its log; the other voters are healthy.
 struct World {
     force: bool,
@@ -104,7 +107,7 @@ impl World {
     }
 
     fn after(mut self, last: &Action) -> World {
-        while self.step() != *last {}
+        assert!((0..STEPS_MAX).any(|_| self.step() == *last), "{last:?} is not reached");
         self
     }
 
@@ -183,7 +186,7 @@ fn a_join_moves_no_old_files_and_removes_only_its_own_learner() {
     let mut world = World::restored().after(&Action::Create(NEW));
     world.files.log = Log::Unusable("lost".to_owned());
     assert_eq!(world.step(), Action::Begin { old: Some(NEW), is_voter: true });
-    world.after(&Action::Finish { member: NEW, is_voter: true });
+    assert_eq!(world.step(), Action::Change(Change::Remove(NEW)));
 }
 
 #[test]
