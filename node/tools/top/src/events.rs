@@ -85,7 +85,7 @@ impl Events {
                 // Without any answer, nothing is known to have ended.
                 findings.entry(key).or_insert(open);
             } else if !findings.contains_key(&key) && !is_replaced(&key, &open, &findings) {
-                self.all.insert((unix_ms, format!("{} has ended", key.1), key.0));
+                self.all.insert((unix_ms, format!("resolved: {}", open.message), key.0));
             }
         }
         self.findings = Some(findings);
@@ -196,7 +196,7 @@ mod tests {
             "20000 m1: no answer",
             "20000 : the leader is m2",
             "30000 m1: refused",
-            "50000 m1: Down has ended",
+            "50000 m1: resolved: refused",
         ];
         assert_eq!(lines(&reports), expected);
     }
