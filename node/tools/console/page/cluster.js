@@ -1,6 +1,8 @@
 // The picture of the cluster, the members, and the findings of `explain`.
-import { byId, bytes, duration, every, get, html, number, plural, show, svg, table } from "./dom.js";
+import { byId, command, html, note, show, svg, table } from "./dom.js";
 import { setHealth } from "./plots.js";
+import { Rejection, Silence, get, poll, reload } from "./poll.js";
+import { bytes, duration, number, plural, stamp } from "./text.js";
 
 // The findings about this console's access, with their verdicts.
 const DENIALS = {
@@ -15,12 +17,33 @@ const DENIALS = {
 // The console has this answer ready, so a longer wait means that the connection hangs.
 const ANSWER_MS = 3000;
 
-let answeredAt;
+// The console observes the cluster every second, and a member that hangs delays that by a few more.
+const REPORT_AGE_MAX_MS = 8000;
 
-every(400, async () => {
-  const { report, health, error } = await get("cluster", {}, AbortSignal.timeout(ANSWER_MS));
-  answeredAt = new Date();
-  if (!report) return;
+let answeredAt;
+let isConnected = true;
+
+poll("verdict", { inputs: () => true, load, draw, pauseMs: () => 400, ageMaxMs: ANSWER_MS + 2000, outdated });
+
+async function load(_, signal) {
+  const seen = await get("cluster", {}, AbortSignal.any([signal, AbortSignal.timeout(ANSWER_MS)]));
+  if (seen.age_ms > REPORT_AGE_MAX_MS) throw new Silence("the console has no recent report of the cluster; its process may have been paused");
+  answeredAt = Date.now();
+  if (!isConnected) reload("plots", "usage", "folder", "deleted", "changes", "value");
+  isConnected = true;
+  return seen;
+}
+
+// Old health is not dimmed but removed: somebody might restart a member because of it.
+function outdated(error) {
+  isConnected = false;
+  verdict("critical", error instanceof Rejection ? "No access" : `Not connected${answeredAt ? `; this page is from ${stamp(answeredAt)}` : ""}`);
+  for (const id of ["identity", "cluster-error", "picture", "members", "findings", "events"]) show(id);
+}
+
+function draw(seen) {
+  if (!seen?.report) return;
+  const { report, health, error } = seen;
   const cluster = report.clusters[0];
   const denial = report.findings.find((finding) => finding.code in DENIALS);
   // A member that denies its status may be healthy.
@@ -33,11 +56,7 @@ every(400, async () => {
   show("findings", report.findings.length ? report.findings.map(finding) : !error && html("p", { class: "good" }, "Nothing looks wrong."));
   const quotas = (cluster?.members ?? []).map((member) => member.answer?.quota_bytes).filter((quota) => quota > 0);
   setHealth(health, quotas.length ? Math.min(...quotas) : 0);
-}, (error) => {
-  verdict("critical", `Not connected${answeredAt ? `; this page is from ${answeredAt.toLocaleTimeString()}` : ""}`);
-  show("cluster-error", error.message);
-  for (const id of ["picture", "members", "findings", "events"]) show(id);
-});
+}
 
 function verdict(severity, text) {
   byId("verdict").className = `badge ${severity}`;
@@ -104,7 +123,7 @@ function members(cluster) {
       html("b", { title: member.id, class: member.healthy ? "" : "critical" }, nameOf(member)),
       roleOf(cluster, member),
       html("span", { class: `health ${member.health === "healthy" ? "good" : member.healthy ? "warning" : "critical"}` }, member.health),
-      html("span", { class: severity, title: reason ?? "" }, word),
+      [html("span", { class: severity }, word), word !== "yes" && reason && html("div", { class: "reason" }, note(reason))],
       answer ? number(member.behind) : "–",
       answer ? bytes(answer.database_bytes) : "–",
       answer ? `${answer.program ?? ""} ${answer.program_version ?? answer.version}` : "–",
@@ -113,9 +132,8 @@ function members(cluster) {
 }
 
 // A remedy has its commands between backticks.
-function finding({ severity, message, remedy }) {
-  const command = (text) => [html("code", {}, text), html("button", { onclick: () => navigator.clipboard.writeText(text) }, "Copy")];
-  return html("div", { class: `finding ${severity}` },
+function finding({ code, member, severity, message, remedy }) {
+  return html("div", { class: `finding ${severity}`, "data-key": `${code} ${member}` },
     html("p", {}, html("b", {}, message)),
     html("p", {}, remedy.split("`").map((part, index) => (index % 2 ? command(part) : part))));
 }

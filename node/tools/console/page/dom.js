@@ -1,13 +1,13 @@
-// What all parts of the page share. Text from the cluster only ever becomes text nodes.
+// Builds elements, and updates the page in place. Text from the cluster only ever becomes text nodes.
 
 export const byId = (id) => document.getElementById(id);
 
 function fill(node, attributes, children) {
   for (const [name, value] of Object.entries(attributes)) {
     if (name === "onclick") node.onclick = value;
-    else node.setAttribute(name, value);
+    else if (value !== undefined) node.setAttribute(name, value);
   }
-  node.append(...children.flat(2).filter((child) => child || child === 0));
+  for (const child of children.flat(Infinity)) if (child || child === 0) node.append(child);
   return node;
 }
 
@@ -16,57 +16,59 @@ export const html = (tag, attributes, ...children) => fill(document.createElemen
 export const svg = (tag, attributes, ...children) =>
   fill(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
 
-export const note = (text) => html("span", { class: "note" }, text);
+// Sets the content of an element. Nodes that stay keep their focus, scroll position and selection.
+export const show = (id, ...children) => morphChildren(byId(id), fill(byId(id).cloneNode(), {}, children));
 
-// Replaces the content of an element only if it differs, so that selection and focus stay.
-export function show(id, ...children) {
-  const fresh = fill(byId(id).cloneNode(), {}, children);
-  if (!fresh.isEqualNode(byId(id))) byId(id).replaceChildren(...fresh.childNodes);
+// A node continues an old one with the same tag and `data-key`; among several, the first.
+function morphChildren(parent, fresh) {
+  const identity = (node) => `${node.nodeName} ${node.dataset?.key ?? ""}`;
+  const old = Map.groupBy(parent.childNodes, identity);
+  const wanted = [...fresh.childNodes].map((node) => {
+    const kept = old.get(identity(node))?.shift();
+    return kept ? morph(kept, node) : node;
+  });
+  for (const node of [...old.values()].flat()) node.remove();
+  // A node that is moved loses the focus, so the others move around that one.
+  const pivot = wanted.find((node) => node.contains(document.activeElement));
+  let next = parent.firstChild;
+  for (const node of wanted) {
+    if (node === pivot || node === next) next = node.nextSibling;
+    else parent.insertBefore(node, next);
+  }
 }
 
+function morph(node, fresh) {
+  if (node instanceof Text) {
+    if (node.data !== fresh.data) node.data = fresh.data;
+    return node;
+  }
+  // The user sets `open`, and the content security policy forbids `style` as an attribute.
+  for (const name of new Set([...node.getAttributeNames(), ...fresh.getAttributeNames()])) {
+    const value = fresh.getAttribute(name);
+    if (name === "open" || value === node.getAttribute(name)) continue;
+    if (name === "style") node.style.cssText = value;
+    else if (value === null) node.removeAttribute(name);
+    else node.setAttribute(name, value);
+  }
+  node.onclick = fresh.onclick;
+  morphChildren(node, fresh);
+  return node;
+}
+
+export const note = (...children) => html("span", { class: "note" }, children);
+
+// The first cell identifies a row.
 export const table = (head, rows) =>
-  html("table", {},
+  html("table", { "data-key": head[0] },
     html("tr", {}, head.map((cell) => html("th", {}, cell))),
-    rows.map((row) => html("tr", {}, row.map((cell) => html("td", {}, cell)))));
+    rows.map((row) => html("tr", { "data-key": row[0].textContent }, row.map((cell) => html("td", {}, cell)))));
 
-// Buttons of which one is pressed.
-export const choices = (names, chosen, choose) =>
-  names.map((name) => html("button", { "aria-pressed": name === chosen, onclick: () => choose(name) }, name));
-
-// Longer than the console waits for a member.
-const ANSWER_MS = 60_000;
-
-// The signal must also end the body, or a connection that hangs would leave old data on the page.
-export async function get(path, parameters = {}, signal = undefined) {
-  const query = Object.entries(parameters).map(([name, value]) => `${name}=${encodeURIComponent(value)}`);
-  const headers = { authorization: `Bearer ${location.hash.slice(1)}` };
-  const signals = [AbortSignal.timeout(ANSWER_MS), signal].filter(Boolean);
-  const [response, body] = await fetch(`api/${path}?${query.join("&")}`, { headers, signal: AbortSignal.any(signals) })
-    .then(async (response) => [response, await response.json()])
-    .catch(() => {
-      throw new Error("the console does not answer; check its tunnel, or start it again and open its new address");
-    });
-  if (!response.ok) throw new Error(body.error);
-  return body;
+// A key, in which each space can be seen. Other white space is escaped, as the user would type it.
+export function name(key) {
+  const escaped = (space) => encodeURIComponent(space).toLowerCase().replaceAll("%", "\\x");
+  const parts = key.replace(/[^\S ]/g, escaped).split(/( )/);
+  return html("span", { class: "name" }, parts.map((part) => (part === " " ? html("span", { class: "space" }, part) : part)));
 }
 
-export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
-
-// A hidden page causes no scans.
-export async function every(ms, work, failed) {
-  for (;; await pause(ms)) if (!document.hidden) await work().catch(failed);
-}
-
-export const number = (value) => value.toLocaleString("en", { maximumFractionDigits: value < 100 ? 1 : 0 });
-
-export const plural = (count, word) => `${number(count)} ${word}${count === 1 ? "" : "s"}`;
-
-export function bytes(value) {
-  const power = Math.min(4, Math.floor(Math.log10(Math.max(value, 1)) / 3));
-  return `${number(value / 1000 ** power)} ${["B", "kB", "MB", "GB", "TB"][power]}`;
-}
-
-export function duration(seconds) {
-  if (seconds >= 1) return `${number(seconds)} s`;
-  return `${seconds < 0.001 ? (seconds * 1000).toFixed(2) : number(seconds * 1000)} ms`;
-}
+export const command = (text) =>
+  [html("code", {}, text), html("button", { class: "copy", onclick: () => navigator.clipboard.writeText(text) }, "Copy")];

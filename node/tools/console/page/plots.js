@@ -1,5 +1,8 @@
 // The plots with a line for each member, and the list of events, which are marks in the plots.
-import { bytes, choices, duration, every, get, html, note, number, show, svg } from "./dom.js";
+import { html, note, show, svg } from "./dom.js";
+import { choices } from "./place.js";
+import { get, poll } from "./poll.js";
+import { bytes, clock, duration, number, stamp } from "./text.js";
 
 const slowest = (times) => (Object.keys(times).length ? Math.max(...Object.values(times)) : null);
 
@@ -18,32 +21,28 @@ const COLORS = 7;
 const SPAN_MIN_MS = 30_000;
 
 let [points, members, events, quota] = [[], [], [], 0];
-let range = "5 minutes";
 
-every(1000, refresh, () => show("plots"));
-
-async function refresh() {
-  points = await get("plots", { all: range !== "5 minutes" });
-  show("range", choices(["5 minutes", "since the start"], range, (chosen) => {
-    range = chosen;
-    refresh().catch(() => show("plots"));
-  }));
-  show("plots", points.length > 0 && PLOTS.map(plot));
-}
+poll("plots", {
+  inputs: ({ view, range }) => view !== "keys" && { all: range === "all" },
+  load: (inputs, signal) => get("plots", inputs, signal),
+  pauseMs: () => 1000,
+  draw(loaded) {
+    points = loaded ?? [];
+    show("range", choices("range", { "5 minutes": "", "since the start": "all" }));
+    show("plots", points.length > 0 && PLOTS.map(plot));
+  },
+});
 
 export function setHealth(health, quotaBytes) {
   [members, events, quota] = [health.members, health.events, quotaBytes];
-  const line = (event) => html("div", {},
-    html("time", { class: "note" }, stamp(event.unix_ms)),
-    html("span", {}, html("b", {}, event.members.join(", ") || "cluster"), `: ${event.text}`));
+  const line = ({ unix_ms: time, members: names, text }) => {
+    // A finding names its member itself.
+    const isNamed = names.length === 1 && text.split(/[\s:,()]+/).includes(names[0]);
+    return html("div", { "data-key": `${time} ${text}` },
+      html("time", { class: "note" }, stamp(time)),
+      html("span", {}, !isNamed && [html("b", {}, names.join(", ") || "cluster"), ": "], text));
+  };
   show("events", events.length ? events.map(line) : note("None yet."));
-}
-
-const clock = (ms) => new Date(ms).toLocaleTimeString([], { hourCycle: "h23", hour: "2-digit", minute: "2-digit", second: "2-digit" });
-
-function stamp(ms) {
-  const day = new Date(ms).toLocaleDateString();
-  return day === new Date().toLocaleDateString() ? clock(ms) : `${day} ${clock(ms)}`;
 }
 
 function plot([title, of, format, least]) {

@@ -25,6 +25,8 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct Sampled {
     health: HealthHistory,
+    /// When the observation of the report began.
+    observed: Option<Instant>,
     /// Why the member list cannot be read.
     error: Option<String>,
     pub(crate) history: History,
@@ -36,6 +38,7 @@ impl Sampled {
             "report": self.health.report(),
             "health": self.health.to_json(),
             "error": self.error,
+            "age_ms": self.observed.map(|began| began.elapsed().as_millis() as u64),
         })
     }
 }
@@ -61,8 +64,11 @@ async fn diagnose(session: Session, sampled: Arc<Mutex<Sampled>>) {
     let mut ticks = ticks(INTERVAL / 5);
     loop {
         ticks.tick().await;
+        let began = Instant::now();
         let report = explain::observe(&session, TIMEOUT).await;
-        sampled.lock().health.set_report(report);
+        let mut sampled = sampled.lock();
+        sampled.health.set_report(report);
+        sampled.observed = Some(began);
     }
 }
 

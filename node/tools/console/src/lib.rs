@@ -2,22 +2,31 @@
 //!
 //! ```text
 //!   browser ─▶ server ─ guard ┬ the files in `page/`
-//!                             ├ cluster: `explain` and metrics, sampled every second ─┐
-//!                             ├ space: the usage of `top` ────────────────────────────┼─▶ members
-//!                             └ keys, value: ranges and watches ──────────────────────┘
+//!                             ├ cluster: `explain` and metrics, sampled every second ──┐
+//!                             ├ space: the usage of `top` ─────────────────────────────┼─▶ members
+//!                             └ folder, changes, search, key ─▶ store: ranges, watches ┘
 //! ```
+//!
+//! `deletions`, `value`, `fields`, `difference` and `undo` have no I/O.
 //!
 //! The process listens on loopback, and calls only the endpoints of its flags and of their member
 //! list, with the user's credentials. No request of a browser can choose an endpoint or a method.
 #![forbid(unsafe_code)]
 
+mod changes;
 mod cluster;
+mod deletions;
+mod difference;
 mod fields;
+mod folder;
 mod guard;
 mod history;
-mod keys;
+mod key;
+mod search;
 mod server;
 mod space;
+mod store;
+mod undo;
 mod value;
 
 use std::io::{self, Write as _};
@@ -28,6 +37,8 @@ use anyhow::{Context as _, Result};
 use clap::{CommandFactory as _, Parser};
 use connect::{Session, Variables};
 use tokio::net::TcpListener;
+
+use crate::undo::Undo;
 
 /// Serves a read-only web page about a cluster of Quorate or etcd, and prints its address.
 ///
@@ -65,6 +76,10 @@ pub fn main(arguments: &[String]) -> Result<()> {
     }
     let variables = Variables::of_process();
     let session = Session::new(flags.connect.resolve(&variables, top::DEFAULTS)?);
+    let endpoints = &session.target.endpoints;
+    // A person who runs the console in a Pod's shell does not set this flag.
+    let undo = Undo::with_plugin(&flags.connect, endpoints).filter(|_| flags.until_end_of_input);
+    let undo = undo.unwrap_or_else(|| Undo::new(&flags.connect, endpoints));
     if flags.until_end_of_input {
         std::thread::spawn(|| {
             let _ = io::copy(&mut io::stdin(), &mut io::sink());
@@ -88,6 +103,8 @@ pub fn main(arguments: &[String]) -> Result<()> {
             token,
             cluster: cluster::sample(session.clone()),
             space: Arc::default(),
+            searches: Default::default(),
+            undo,
             session,
         };
         server::serve(listener, Arc::new(console)).await

@@ -17,7 +17,10 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
-use crate::{cluster, guard, keys, space};
+use crate::search::{self, Searches};
+use crate::store::{Keys, Store};
+use crate::undo::Undo;
+use crate::{changes, cluster, folder, guard, key, space, value};
 
 /// Further connections wait; hyper closes one that sends no request for 30 s.
 const CONNECTIONS_MAX: usize = 256;
@@ -30,11 +33,17 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/", "text/html", include_str!("../page/index.html")),
     ("/style.css", "text/css", include_str!("../page/style.css")),
     ("/icon.svg", "image/svg+xml", include_str!("../page/icon.svg")),
-    ("/dom.js", SCRIPT, include_str!("../page/dom.js")),
     ("/cluster.js", SCRIPT, include_str!("../page/cluster.js")),
+    ("/dom.js", SCRIPT, include_str!("../page/dom.js")),
+    ("/folder.js", SCRIPT, include_str!("../page/folder.js")),
+    ("/key.js", SCRIPT, include_str!("../page/key.js")),
+    ("/main.js", SCRIPT, include_str!("../page/main.js")),
+    ("/past.js", SCRIPT, include_str!("../page/past.js")),
+    ("/place.js", SCRIPT, include_str!("../page/place.js")),
     ("/plots.js", SCRIPT, include_str!("../page/plots.js")),
+    ("/poll.js", SCRIPT, include_str!("../page/poll.js")),
+    ("/text.js", SCRIPT, include_str!("../page/text.js")),
     ("/usage.js", SCRIPT, include_str!("../page/usage.js")),
-    ("/keys.js", SCRIPT, include_str!("../page/keys.js")),
 ];
 const SCRIPT: &str = "text/javascript";
 
@@ -44,6 +53,8 @@ pub(crate) struct Console {
     pub session: Session,
     pub cluster: Arc<Mutex<cluster::Sampled>>,
     pub space: Arc<Mutex<space::Scanned>>,
+    pub searches: Searches,
+    pub undo: Undo,
 }
 
 pub(crate) async fn serve(listener: TcpListener, console: Arc<Console>) -> Result<()> {
@@ -85,22 +96,54 @@ async fn answer(console: &Console, request: &Request<()>) -> Response<Full<Bytes
     if let Err(text) = guard::check_token(headers, &console.token) {
         return error(StatusCode::UNAUTHORIZED, text);
     }
-    let session = &console.session;
-    let key = |name| parameter(uri, name);
-    let number = |name| String::from_utf8(key(name)).ok()?.parse().ok();
-    let result = match uri.path() {
-        "/api/cluster" => Ok(console.cluster.lock().to_json()),
-        "/api/plots" => Ok(console.cluster.lock().history.to_json(key("all") == b"true")),
-        "/api/usage" => space::usage(session, &console.space).await,
-        "/api/keys" => keys::list(session, &key("prefix"), &key("from")).await,
-        "/api/key" => keys::history(session, &key("key"), key("reveal") == b"true").await,
-        "/api/changes" => keys::changes(session, &key("prefix"), number("after")).await,
-        _ => return error(StatusCode::NOT_FOUND, "no such page; open /"),
-    };
-    match result {
-        Ok(value) => of_json(StatusCode::OK, &value),
+    match route(console, uri).await {
+        Ok(Some(value)) => of_json(StatusCode::OK, &value),
+        Ok(None) => error(StatusCode::NOT_FOUND, "no such page; open /"),
         Err(failure) => error(StatusCode::BAD_GATEWAY, &format!("{failure:#}")),
     }
+}
+
+async fn route(console: &Console, uri: &Uri) -> Result<Option<Value>> {
+    let Console { session, searches, undo, .. } = console;
+    let is_set = |name| parameter(uri, name) == b"true";
+    let text = |name| String::from_utf8_lossy(&parameter(uri, name)).into_owned();
+    // Zero stands for a missing number, as in etcd's requests.
+    let number = |name| text(name).parse::<i64>().unwrap_or(0).max(0);
+    let name = match uri.path() {
+        "/api/cluster" => return Ok(Some(console.cluster.lock().to_json())),
+        "/api/plots" => return Ok(Some(console.cluster.lock().history.to_json(is_set("all")))),
+        "/api/usage" => {
+            return space::usage(session, &console.space, number("window")).await.map(Some);
+        }
+        "/api/lease" => return key::lease(session, &text("id")).await.map(Some),
+        "/api/keys" | "/api/deleted" | "/api/changes" => parameter(uri, "prefix"),
+        "/api/key" | "/api/history" | "/api/value" => parameter(uri, "key"),
+        _ => return Ok(None),
+    };
+    let store = Store::open(session, &name).await?;
+    let mut value = match uri.path() {
+        "/api/keys" => folder::list(&store, &name, &parameter(uri, "from"), number("at")).await?,
+        "/api/deleted" => {
+            let found = searches.find(&store, &Keys::Prefix(name), number("depth")).await?;
+            search::deleted(&store, found, undo).await?
+        }
+        "/api/changes" => changes::since(&store, &name, number("after")).await?,
+        "/api/key" => key::state(&store, &name).await?,
+        "/api/history" => {
+            key::history(&store, searches, &name, number("until"), number("depth")).await?
+        }
+        _ => {
+            let view = value::View {
+                format: text("format"),
+                is_whole: is_set("whole"),
+                reveals: is_set("reveal"),
+            };
+            let wanted = key::Wanted { revision: number("revision"), base: number("base"), view };
+            key::value(&store, &name, wanted, undo).await?
+        }
+    };
+    value["store"] = store.to_json();
+    Ok(Some(value))
 }
 
 /// A parameter of the query, which is a key as [`readable::escape`] writes it.

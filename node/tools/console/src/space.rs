@@ -7,9 +7,7 @@ use anyhow::Result;
 use connect::Session;
 use parking_lot::Mutex;
 use serde_json::Value;
-use usage::Space;
-
-const WINDOW_SECONDS: u32 = 60;
+use usage::{Space, WINDOW_SECONDS_MAX};
 
 /// A scan sends all values over the network. The next one waits this many times its duration.
 const PAUSE_FACTOR: u32 = 100;
@@ -24,8 +22,15 @@ pub(crate) struct Scanned {
     percent: Option<u32>,
 }
 
-pub(crate) async fn usage(session: &Session, scanned: &Arc<Mutex<Scanned>>) -> Result<Value> {
-    let mut observed = top::observe(session, WINDOW_SECONDS).await?;
+/// The load is that of the last `window_seconds`; zero selects the longest period that members keep.
+pub(crate) async fn usage(
+    session: &Session,
+    scanned: &Arc<Mutex<Scanned>>,
+    window_seconds: i64,
+) -> Result<Value> {
+    let window = u32::try_from(window_seconds).ok();
+    let window = window.filter(|seconds| (1..WINDOW_SECONDS_MAX).contains(seconds));
+    let mut observed = top::observe(session, window.unwrap_or(WINDOW_SECONDS_MAX)).await?;
     let mut scan_error = None;
     if observed.report.load.is_none() {
         let mut state = scanned.lock();

@@ -246,7 +246,8 @@ fn with_auth_usage_needs_root_and_names_users() {
     let console = Console::start(&["--endpoints", &endpoint, "--user=noisy:n"]);
     let listed = console.get("/api/keys?prefix=/private/");
     assert_eq!(listed["entries"], json!([{"key": "/private/k"}]));
-    for denied in ["/api/keys?prefix=/", "/api/usage"] {
+    console.until("/api/deleted?prefix=/private/", |found| found["searched"]["done"] == true);
+    for denied in ["/api/keys?prefix=/", "/api/deleted?prefix=/", "/api/usage"] {
         let error = console.get(denied)["error"].to_string();
         assert!(error.contains("permission denied"), "{error}");
     }
@@ -403,15 +404,16 @@ fn the_console_answers_only_its_own_page_and_reads_quorate_and_etcd() {
         }
         assert_eq!(keys, 120);
         let odd: String = ODD_TEXT.bytes().map(|byte| format!("%{byte:02x}")).collect();
-        let odd = &console.get(&format!("/api/key?key={odd}"))["versions"][0];
+        let odd = console.get(&format!("/api/value?key={odd}"));
         assert_eq!(odd["text"], r"<script>alert(1)</script>\x1b[2J\xff");
-        let hot = console.get("/api/key?key=/app/hot/k");
-        assert_eq!(hot["versions"][9]["text"], r#"{"a":1,"n":30}"#);
+        let hot = &console.get("/api/history?key=/app/hot/k")["revisions"][9]["revision"];
+        let hot = console.get(&format!("/api/value?key=/app/hot/k&revision={hot}&format=text"));
+        assert_eq!(hot["text"], r#"{"a":1,"n":30}"#);
 
-        let secret = &console.get("/api/key?key=/registry/secrets/ns/db")["versions"][0];
+        let secret = console.get("/api/value?key=/registry/secrets/ns/db");
         assert_eq!(secret["object"], json!({"kind": "Secret", "name": "db", "namespace": null}));
-        assert!(["text", "hex", "json", "fields"].iter().all(|form| secret[form].is_null()));
-        let secret = console.get("/api/key?key=/registry/secrets/ns/db&reveal=true");
+        assert!(secret["text"].is_null() && !secret.to_string().contains("hunter2"));
+        let secret = console.get("/api/value?key=/registry/secrets/ns/db&reveal=true");
         assert!(secret.to_string().contains("hunter2"));
 
         let after = &console.get("/api/changes?prefix=/app/")["revision"];
@@ -438,6 +440,44 @@ fn the_console_answers_only_its_own_page_and_reads_quorate_and_etcd() {
             ];
             member.is_some_and(|seen| fields.iter().all(|field| seen[field].as_f64() > Some(0.0)))
         });
+    }
+}
+
+#[test]
+fn the_console_counts_a_large_deletion_and_searches_older_history_only_on_request() {
+    for kind in [Kind::Quorate, Kind::Etcd] {
+        let Some((cluster, endpoint)) = one(kind, &[]) else {
+            return report_skipped_test("usage", MISSING);
+        };
+        // More keys than the console keeps of one revision, and than fit into one response.
+        let long = "k".repeat(1000);
+        let put_all = |keys: Vec<String>| {
+            let writers = keys.chunks(200).map(async |keys| {
+                let mut client = client(std::slice::from_ref(&endpoint));
+                for key in keys {
+                    let request = pb::PutRequest { key: key.clone().into(), ..Default::default() };
+                    client.put(request).await.expect("a put");
+                }
+            });
+            runtime().block_on(futures::future::join_all(writers));
+        };
+        put_all((1000..4000).map(|number| format!("/old/{number}/{long}")).collect());
+        cluster.etcdctl().ok(&["del", "--prefix", "/old/"]);
+        put_all(vec!["/later".to_owned(); 10_000]);
+        let console = Console::start(&["--endpoints", &endpoint]);
+        let search = |query: &str| {
+            let path = format!("/api/deleted?{query}");
+            console.until(&path, |found| found["searched"]["done"] == true)
+        };
+        let recent = search("prefix=/");
+        assert_eq!(recent["bursts"], json!([]));
+        let depth = &recent["searched"]["deeper"];
+        for (prefix, count) in [("/", 3000), ("/old/39", 100)] {
+            let found = search(&format!("prefix={prefix}&depth={depth}"));
+            assert_eq!(found["bursts"][0]["count"], count, "{kind:?} {prefix}");
+            assert_eq!(found["bursts"][0]["first"], 3002);
+            assert_eq!(found["searched"]["deeper"], Value::Null);
+        }
     }
 }
 
