@@ -1,10 +1,10 @@
 //! The health of a cluster over time: the report of `explain`, the activity of each member, and events.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use connect::Session;
-use explain::Observation;
+use explain::{Diagnosis, Observation, Silence};
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -27,6 +27,8 @@ pub struct HealthHistory {
     /// Of the members in the last readings.
     activities: BTreeMap<u64, Activity>,
     events: Events,
+    /// The members that were frozen in the last observation.
+    frozen: BTreeSet<u64>,
 }
 
 /// The metrics of the members that have answered.
@@ -67,8 +69,17 @@ impl HealthHistory {
         }
     }
 
-    /// Sets the result of [`explain::observe`].
+    /// Sets the result of [`explain::observe`], unless a frozen member has continued meanwhile: its
+    /// evidence is then from both before and after that, and suggests causes that never existed.
     pub fn set_report(&mut self, Observation { report, findings }: Observation) {
+        let frozen = findings
+            .iter()
+            .filter(|finding| matches!(finding.cause, Some(Diagnosis::Silent(Silence::Frozen))))
+            .filter_map(|finding| finding.member);
+        let before = std::mem::replace(&mut self.frozen, frozen.collect());
+        if !before.is_subset(&self.frozen) {
+            return;
+        }
         let members = list(&report["clusters"][0]["members"]);
         if !members.is_empty() {
             self.names =
@@ -137,4 +148,38 @@ fn name(member: &Value) -> String {
 /// The clock of this machine.
 pub fn unix_ms() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use explain::{ClusterFinding, Severity};
+
+    use super::*;
+
+    /// The texts of the events after reports with these causes of one member, in alphabetical order.
+    fn events(causes: &[Option<Silence>]) -> Vec<String> {
+        let mut health = HealthHistory::default();
+        for cause in causes {
+            let finding = cause.map(|silence| ClusterFinding {
+                severity: Severity::Warning,
+                code: "member_unreachable",
+                cause: Some(Diagnosis::Silent(silence)),
+                member: Some(0xa),
+                message: format!("{silence:?}"),
+                remedy: String::new(),
+            });
+            let report = json!({"clusters": [{}]});
+            health.set_report(Observation { report, findings: Vec::from_iter(finding) });
+        }
+        let health = health.to_json();
+        let texts = list(&health["events"]).iter().map(|event| text(&event["text"]).to_owned());
+        Vec::from_iter(texts.collect::<BTreeSet<_>>())
+    }
+
+    #[test]
+    fn a_member_that_continues_during_an_observation_gets_no_other_cause() {
+        let [frozen, slow] = [Silence::Frozen, Silence::Unresponsive].map(Some);
+        assert_eq!(events(&[None, frozen, slow, None]), ["Frozen", "resolved: Frozen"]);
+        assert_eq!(events(&[None, frozen, slow, slow]), ["Frozen", "Unresponsive"]);
+    }
 }
