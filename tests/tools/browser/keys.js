@@ -45,7 +45,7 @@ exports.keysThatWereDeletedEarlierHaveTheirLastValuesAndACommand = async ({ page
   const deletion = await store.del("/gone/", "/gone0");
   await open({ view: "keys", prefix: "/gone/" });
   await sees("#summary", "No key has this prefix.");
-  await page.locator("#deleted summary", { hasText: `120 keys of /gone/job-00 at revision ${deletion}` }).click();
+  await page.locator("#deleted summary", { hasText: `120 keys that begin with /gone/job-00 at revision ${deletion}` }).click();
   assert.match(await page.textContent("#deleted code"), new RegExp(`^quorate-backup undo --endpoints=\\S+ --prefix=/gone/job-00 --revision=${deletion - 1}$`));
   await click("#deleted", "/gone/job-00007");
   await sees("#state", `Deleted at revision ${deletion}`);
@@ -61,6 +61,20 @@ exports.keysThatWereDeletedEarlierHaveTheirLastValuesAndACommand = async ({ page
   await sees("#state", "Current value");
   await click("#summary", "Show the present");
   await sees("#summary", /^120 keys/);
+};
+
+exports.aDeletedNamespaceHasACommandForAllItsObjects = async ({ page, open, sees, store }) => {
+  const pods = keys("/registry/pods/shop/web-", 12);
+  await store.putAll([...pods, "/registry/namespaces/shop"]);
+  for (const key of pods) {
+    await store.del(key);
+    await store.put("/registry/leases/other", "");
+  }
+  await store.del("/registry/namespaces/shop");
+  await open({ view: "keys", prefix: "/registry/" });
+  await sees("#deleted summary", "12 keys that begin with /registry/pods/shop/web-000 at revisions");
+  const command = await page.locator("#deleted code", { hasText: "--namespace=shop" }).textContent();
+  assert.match((await promisify(exec)(command)).stdout, /--namespace=shop --revision/);
 };
 
 exports.everyPlaceSurvivesAReloadAndBack = async ({ page, open, sees, click }) => {
@@ -134,7 +148,7 @@ exports.theSelectedKeyTheListAndALeaseFollowTheStore = async ({ page, open, sees
   await sees("#state", `Deleted at revision ${deletion}`);
   await sees("#summary", "No key has this prefix.");
   await sees("#changes-note", "only the latest 50");
-  await sees("#deleted", "120 keys of /live/");
+  await sees("#deleted", "120 keys that begin with /live/");
 
   await list(page, "/app/");
   await sees("#entries", "big/");

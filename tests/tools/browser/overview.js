@@ -97,12 +97,26 @@ exports.thePictureFollowsAKill = async ({ page, open, sees, order }) => {
   await page.locator(".edge.down").nth(1).waitFor({ state: "attached" });
   await page.locator(".node.leader.up").waitFor();
   await sees("#members .health", "Down");
-  await sees("#members .reason", "quorum");
+  await sees("#members .reason", /^without m\d there is no quorum$/);
   await sees("#events", "no process listens there");
   await order("start all");
   await sees("#verdict", HEALTHY);
   await sees("#events", "resolved: the loss of another voter");
   assert.doesNotMatch(await page.textContent("#events"), new RegExp(`no_margin|${name}: (resolved: )?(member |voter )?${name}\\b`));
+};
+
+exports.aMemberThatContinuesGetsNoOtherCause = async ({ page, open, sees, order }) => {
+  await open();
+  await sees("#verdict", HEALTHY);
+  await order("pause leader");
+  await sees("#members .health", "Frozen");
+  // The keys come from another member.
+  await open({ view: "keys", key: "/app/hot/k" });
+  await sees("#state .latest", "Current value");
+  await open();
+  await order("continue all");
+  await sees("#verdict", HEALTHY);
+  await sees("#events", /resolved: .*Frozen/);
 };
 
 exports.keysWithoutAQuorumAreMarkedAndErrorsGoWithTheOutage = async ({ page, open, sees, order }) => {

@@ -112,13 +112,14 @@ function picture(cluster, health) {
 }
 
 function members(cluster) {
+  const named = (id) => cluster.members.find((member) => member.id === id)?.name || id;
   return table(["Name", "Role", "Health", "May restart", "Behind", "Database", "Version"], sorted(cluster).map((member) => {
     const { answer } = member;
     const step = cluster.steps.find((step) => step.step === "restart" && step.member === member.id);
     // The rule lets an unhealthy member stop, but in an outage it may still serve reads and leases.
     const isRisky = step?.answer === "allow" && !cluster.can_commit;
     const [severity, word] = { allow: ["good", "yes"], warn: ["warning", "with care"] }[isRisky ? "warn" : step?.answer] ?? ["critical", "no"];
-    const reason = isRisky ? "no write commits; follow the findings first" : step?.reason;
+    const reason = isRisky ? "no write commits; follow the findings first" : step?.reason?.replace(/\b[0-9a-f]{8,16}\b/g, named);
     return [
       html("b", { title: member.id, class: member.healthy ? "" : "critical" }, nameOf(member)),
       roleOf(cluster, member),

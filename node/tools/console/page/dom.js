@@ -70,5 +70,8 @@ export function name(key) {
   return html("span", { class: "name" }, parts.map((part) => (part === " " ? html("span", { class: "space" }, part) : part)));
 }
 
+// A line breaks between words, and not after the dashes of a flag.
+const words = (text) => text.split(/( )/).map((word) => (word === " " ? word : html("span", {}, word)));
+
 export const command = (text) =>
-  [html("code", {}, text), html("button", { class: "copy", onclick: () => navigator.clipboard.writeText(text) }, "Copy")];
+  [html("code", {}, words(text)), html("button", { class: "copy", onclick: () => navigator.clipboard.writeText(text) }, "Copy")];

@@ -136,6 +136,6 @@ function revisions({ history: { revisions: rows, end }, value, now }) {
       place().until && html("a", { "data-key": "latest", href: address({ until: "" }) }, "Latest revisions"),
       end.older && link({ until: end.older }, "Older revisions"),
       end.compacted && note("Older revisions are compacted."),
-      end.searched && note(end.searched.done && "No earlier deletion was found. ", extent(end.searched))),
+      end.searched && note(end.searched.done && end.searched.deeper && "No earlier deletion was found. ", extent(end.searched))),
   ];
 }

@@ -1,6 +1,6 @@
 // The keys that were deleted below the prefix, and the commands that bring them back.
 import { command, html, name, note, show } from "./dom.js";
-import { link, toFolder, toKey } from "./place.js";
+import { link, place, toFolder, toKey } from "./place.js";
 import { get, poll } from "./poll.js";
 import { number, plural } from "./text.js";
 
@@ -28,13 +28,14 @@ export function extent({ after, done, compacted, full, deeper }) {
 export const undo = (title, text) => html("div", { class: "undo", "data-key": "undo" }, note(title), html("p", {}, command(text)));
 
 // The first key identifies a burst, also while it grows.
-function burst({ first, last, count, prefix, keys, stored, undo: how }) {
+function burst({ first, last, count, prefix, keys, stored, undo: how, undo_namespace: howNamespace }) {
   const before = first - 1;
   const when = first === last ? `revision ${first}` : `revisions ${first} to ${last}`;
-  const entry = ({ key, revision }) => html("div", {}, stored ? link(toKey(key, revision - 1), name(key)) : name(key));
+  const entry = ({ key, revision }) => html("div", { "aria-current": key === place().key }, stored ? link(toKey(key, revision - 1), name(key)) : name(key));
   return html("details", { "data-key": `${first} ${keys[0].key}` },
-    html("summary", {}, count > 1 && html("b", {}, plural(count, "key"), prefix && " of "), name(prefix), note(` at ${when}`)),
+    html("summary", {}, count > 1 && html("b", {}, plural(count, "key"), prefix && " that begin with "), name(prefix), note(` at ${when}`)),
     undo(count > 1 ? `This restores the missing keys of this prefix as they were at revision ${before}:` : "This restores the key:", how),
+    howNamespace && undo("This key is only the Namespace. This command finds the deletion of all its objects:", howNamespace),
     html("p", { class: "note" }, stored
       ? count > 1 ? "Select a key for its last value." : "Select the key for its last value."
       : "The last values are compacted, so the command needs a backup."),

@@ -103,6 +103,7 @@ pub(crate) async fn deleted(store: &Store, found: Found, undo: &Undo) -> Result<
             "keys": named.collect::<Value>(),
             "stored": before >= stored_from,
             "undo": undo.command(&keys, before, false),
+            "undo_namespace": undo.of_namespace(&keys),
         }));
     }
     rows.reverse();

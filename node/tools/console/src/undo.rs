@@ -4,13 +4,15 @@ use readable::{escape, printable};
 
 use crate::store::Keys;
 
+const PROGRAM: &str = "quorate-backup undo";
+
 /// The words before the keys: the program, and how it reaches this cluster.
 pub(crate) struct Undo(Vec<String>);
 
 impl Undo {
     /// Repeats the connection flags of the console, without a password or a token.
     pub(crate) fn new(flags: &connect::Flags, endpoints: &[String]) -> Undo {
-        let mut words = vec!["quorate-backup undo".to_owned()];
+        let mut words = vec![PROGRAM.to_owned()];
         words.push(flag("endpoints", &endpoints.join(",")));
         let files = [
             ("cacert", &flags.tls.cacert),
@@ -51,6 +53,15 @@ impl Undo {
         let selection = flag(kind, &escape(keys.name()));
         let overwritten = if is_overwritten { " --overwritten" } else { "" };
         format!("{} {selection} --revision={revision}{overwritten}", self.0.join(" "))
+    }
+
+    /// For the key of a Namespace of Kubernetes, the command that lists the deletions in it.
+    pub(crate) fn of_namespace(&self, keys: &Keys) -> Option<String> {
+        let Keys::One(key) = keys else { return None };
+        let name = str::from_utf8(key.strip_prefix(b"/registry/namespaces/")?).ok()?;
+        // For the plugin, `--namespace` is that of the cluster.
+        (self.0.first()? == PROGRAM)
+            .then(|| format!("{} {}", self.0.join(" "), flag("namespace", name)))
     }
 }
 

@@ -44,7 +44,7 @@ fn check(kind: Kind, members: usize, suite: &str, width: u32) {
         let reason = "Chromium or etcd is missing; run `cargo xtask tools chromium browser etcd`";
         return report_skipped_test("console", reason);
     };
-    // The only endpoint of the console is that of the member that is killed.
+    // The only endpoint of the console is that of the first leader.
     let endpoint = cluster.members[cluster.leader()].endpoint();
     fill(&endpoint);
     let console = Console::start(&["--endpoints", &endpoint]);
@@ -74,15 +74,22 @@ fn check(kind: Kind, members: usize, suite: &str, width: u32) {
 fn execute(cluster: &mut Cluster, order: &str) -> String {
     let all = 0..cluster.members.len();
     let chosen: Vec<usize> = match order {
-        "kill leader" => vec![cluster.leader()],
+        "kill leader" | "pause leader" => vec![cluster.leader()],
         "kill two" => vec![0, 1],
-        "kill all" => all.filter(|index| cluster.members[*index].is_running()).collect(),
+        "kill all" | "continue all" => {
+            all.filter(|index| cluster.members[*index].is_running()).collect()
+        }
         "start all" => all.filter(|index| !cluster.members[*index].is_running()).collect(),
         _ => panic!("unknown order {order:?}"),
     };
     for index in &chosen {
         let member = &mut cluster.members[*index];
-        if order.starts_with("kill") { member.kill() } else { member.spawn() }
+        match order.split(' ').next() {
+            Some("kill") => member.kill(),
+            Some("pause") => member.pause(),
+            Some("continue") => member.resume(),
+            _ => member.spawn(),
+        }
     }
     let names: Vec<&str> = chosen.iter().map(|index| &*cluster.members[*index].name).collect();
     names.join(" ")
