@@ -32,6 +32,14 @@ mod secret;
 
 pub use error::{Code, Error, QUORATE_PREFIX};
 
+/// The `range_end` that selects the keys with a prefix. It is `\0` if no key follows them.
+pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+    match prefix.iter().rposition(|byte| *byte < u8::MAX) {
+        Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
+        None => vec![0],
+    }
+}
+
 /// The proto files as an encoded `google.protobuf.FileDescriptorSet`, for protobuf's JSON mapping.
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 

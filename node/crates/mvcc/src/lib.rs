@@ -98,7 +98,7 @@ pub use listing::Listing;
 pub use observer::Observer;
 pub use operations::Operations;
 pub use raise::{raise_revision, unused_revision};
-pub use read::{Meter, MeteredView, PinnedView, RangeOptions, RangeResult, ReadView};
+pub use read::{First, Meter, MeteredView, PinnedView, RangeOptions, RangeResult, ReadView};
 pub use records::RecordSize;
 pub use request::{has_revision_filters, is_key_order, range_request};
 pub use revision::{RecordKey, RecordKeyBytes, Revision};

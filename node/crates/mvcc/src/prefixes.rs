@@ -25,7 +25,7 @@ impl Mvcc {
 
     /// The number of live keys with a prefix. Reads only the index.
     pub fn keys_with(&self, prefix: &[u8]) -> usize {
-        let end = end_of(prefix);
+        let end = Some(api::prefix_end(prefix)).filter(|end| *end != [0]);
         let keys = Keys { from: prefix, end: end.as_deref() };
         self.state.read().index.count(keys, i64::MAX).unwrap_or_default()
     }
@@ -38,7 +38,7 @@ impl Mvcc {
         is_stopped: &dyn Fn() -> bool,
     ) -> Result<Option<(u64, u64)>, Error> {
         let revision = self.revision();
-        let end = end_of(prefix).unwrap_or_else(|| vec![0]);
+        let end = api::prefix_end(prefix);
         let mut from = prefix.to_vec();
         let mut keys = 0;
         let mut bytes = 0;
@@ -61,10 +61,4 @@ impl Mvcc {
         }
         Ok(None)
     }
-}
-
-/// The first key after all keys with a prefix, if there is one.
-fn end_of(prefix: &[u8]) -> Option<Vec<u8>> {
-    let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
-    Some([&prefix[..last], &[prefix[last] + 1]].concat())
 }

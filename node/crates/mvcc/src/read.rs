@@ -8,6 +8,7 @@
 use std::cell::Cell;
 use std::ops::ControlFlow;
 
+use api::etcdserverpb::range_request::SortTarget;
 use api::mvccpb::KeyValue;
 use backend::{Bucket, View, Writer};
 use bytes::Bytes;
@@ -39,8 +40,19 @@ pub struct RangeOptions<'a> {
     pub with_leases: bool,
     /// Count all keys of the range even if the limit ends the read earlier.
     pub total_count: bool,
+    /// The caller sorts the pairs and keeps only the first ones, so the others need not be read.
+    pub first: Option<First>,
     /// Counts the memory of the result; see [`MeteredView`].
     pub meter: Option<&'a dyn Meter>,
+}
+
+/// The first pairs in another order than that of the keys. Equal ones stay in key order.
+#[derive(Clone, Copy, Debug)]
+pub struct First {
+    pub count: usize,
+    /// Any but the value, which the index lacks.
+    pub target: SortTarget,
+    pub descending: bool,
 }
 
 /// Bounds the memory that the results of reads take.
@@ -252,6 +264,9 @@ impl Mvcc {
                 revision,
             }));
         }
+        if let Some(first) = options.first {
+            return self.try_first(options, first, pinned);
+        }
         let mut kvs = Vec::new();
         let walked = self.walk(options, pinned, &mut |view, found| {
             let modified = found.located.modified;
@@ -263,6 +278,60 @@ impl Mvcc {
             Ok(true)
         })?;
         Ok(walked.map(|(count, revision)| RangeResult { kvs, count, revision }))
+    }
+
+    /// Chooses the pairs in the index, and reads only their records. Returns them in key order.
+    fn try_first(
+        &self,
+        options: &RangeOptions<'_>,
+        first: First,
+        pinned: Option<i64>,
+    ) -> Result<Option<RangeResult>, Error> {
+        let cut = |chosen: &mut Vec<(i64, i64, Found)>| {
+            chosen.sort_unstable_by_key(|(rank, position, _)| (*rank, *position));
+            chosen.truncate(first.count);
+        };
+        let mut chosen = Vec::new();
+        let mut position = 0;
+        let mut records = None;
+        let walked = self.walk(options, pinned, &mut |view, found| {
+            records.get_or_insert_with(|| view.clone());
+            position += 1;
+            let Located { modified, origin, .. } = found.located;
+            let rank = match (first.target, origin) {
+                (SortTarget::Key | SortTarget::Value, _) => position,
+                (SortTarget::Mod, _) => modified.main,
+                (SortTarget::Create, Some(origin)) => origin.created,
+                (SortTarget::Version, Some(origin)) => origin.version,
+                (target, None) => match fetch(view, modified)? {
+                    Some(kv) if target == SortTarget::Create => kv.create_revision,
+                    Some(kv) => kv.version,
+                    None => return Ok(false),
+                },
+            };
+            chosen.push((if first.descending { !rank } else { rank }, position, found));
+            if chosen.len() / 2 > first.count.max(WALK_MAX) {
+                cut(&mut chosen);
+            }
+            Ok(true)
+        })?;
+        let Some((count, revision)) = walked else {
+            return Ok(None);
+        };
+        cut(&mut chosen);
+        chosen.sort_unstable_by_key(|(_, position, _)| *position);
+        let mut kvs = Vec::new();
+        for (_, _, found) in chosen {
+            let modified = found.located.modified;
+            let record = || records.as_ref().map_or(Ok(None), |view| fetch(view, modified));
+            let Some(kv) = found.pair(options, record)? else {
+                let at = if options.revision > 0 { options.revision } else { revision };
+                return self.check_missing_record(modified, at).map(|()| None);
+            };
+            options.meter(&kv)?;
+            kvs.push(kv);
+        }
+        Ok(Some(RangeResult { kvs, count, revision }))
     }
 
     /// Reads all pairs of a range, but keeps only their positions. Returns them with the current

@@ -1,7 +1,7 @@
 //! Range requests, with etcd's rules for order, filters and limit.
 //!
-//! - The limit applies after sorting and filtering: with an order other than that of the keys, or a
-//!   revision filter, the whole range is read first.
+//! - The limit applies after sorting and filtering. With an order other than that of the keys, the
+//!   whole range is visited in the index; with a revision filter or by value, it is read too.
 //! - `count` is the number of keys in the range, regardless of limit and filters.
 //! - `header.revision` is the current revision, also for a read of an older one.
 //! - `keys_only` is answered from the index, except for keys with a lease and for replaced revisions.
@@ -12,7 +12,7 @@ use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use pb::range_request::{SortOrder, SortTarget};
 
-use crate::{Error, Listing, RangeOptions, ReadView};
+use crate::{Error, First, Listing, RangeOptions, ReadView};
 
 /// Answers a range request from a view. The caller has validated the key and the sort options;
 /// unknown options count as the default.
@@ -36,6 +36,12 @@ pub(crate) fn range_with_total(
         limit if limit > 0 => limit.saturating_add(1),
         limit => limit,
     };
+    let is_cut = request.limit > 0 && !has_revision_filters(request);
+    let by_index = sort.as_ref().filter(|sort| is_cut && sort.target != SortTarget::Value);
+    let first = by_index.map(|&Sort { target, descending }| {
+        let count = usize::try_from(request.limit).unwrap_or(usize::MAX).saturating_add(1);
+        First { count, target, descending }
+    });
     let result = view.range(&RangeOptions {
         key: &request.key,
         end: &request.range_end,
@@ -45,6 +51,7 @@ pub(crate) fn range_with_total(
         keys_only: request.keys_only && request.sort_target() != SortTarget::Value,
         with_leases: true,
         total_count,
+        first,
         meter: None,
     })?;
     let mut kvs = result.kvs;
