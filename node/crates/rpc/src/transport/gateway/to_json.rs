@@ -2,12 +2,18 @@
 //!
 //! `prost-reflect` implements the mapping, but needs many times the size of a message, and much time
 //! for a large one. So it gets only a few fields of a large message at a time, and this module writes
-//! the brackets and commas between the results.
+//! the brackets and commas between the results. The bulk of large responses, pairs and the blobs of a
+//! snapshot, is written without the library, and the tests compare both.
 
 use std::error::Error;
+use std::io::Write as _;
 use std::sync::{Arc, Weak};
 
+use api::mvccpb::KeyValue;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use bytes::{Buf as _, Bytes};
+use prost::Message as _;
 use prost::encoding::{self, DecodeContext};
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, SerializeOptions};
 
@@ -124,13 +130,19 @@ impl Level {
         let (number, mut length) = first_field(&self.rest)?;
         let field = self.descriptor.get_field(number).ok_or("unknown field")?;
         self.begin_value(&field, text);
-        if length > PIECE_BYTES
-            && let Kind::Message(inner) = field.kind()
-        {
-            let mut content = self.rest.split_to(length);
-            encoding::decode_key(&mut content)?;
-            encoding::decode_varint(&mut content)?;
-            return Ok(Step::Enter(Self::new(inner, content)));
+        match field.kind() {
+            Kind::Message(inner) if length > PIECE_BYTES => {
+                return Ok(Step::Enter(Self::new(inner, self.take_content(length)?)));
+            }
+            Kind::Message(inner) if inner.full_name() == "mvccpb.KeyValue" => {
+                write_pair(&KeyValue::decode(self.take_content(length)?)?, text)?;
+                return Ok(Step::Continue);
+            }
+            Kind::Bytes => {
+                write_base64(&self.take_content(length)?, text)?;
+                return Ok(Step::Continue);
+            }
+            _ => {}
         }
         // Further items of the same list.
         while length < self.rest.len() {
@@ -148,6 +160,14 @@ impl Level {
         let name_end = start + r#"{"":"#.len() + field.name().len() + list;
         text.drain(start..name_end.min(text.len()));
         Ok(Step::Continue)
+    }
+
+    /// Removes the first field, which has this length, and returns it without its key and length.
+    fn take_content(&mut self, length: usize) -> Result<Bytes, Failure> {
+        let mut content = self.rest.split_to(length);
+        encoding::decode_key(&mut content)?;
+        encoding::decode_varint(&mut content)?;
+        Ok(content)
     }
 
     fn begin_value(&mut self, field: &FieldDescriptor, text: &mut Vec<u8>) {
@@ -185,6 +205,42 @@ fn write_message(
     Ok(message.serialize_with_options(&mut serde_json::Serializer::new(text), &OPTIONS)?)
 }
 
+/// As the library does it: in the order of the fields, without empty ones, and with numbers as strings.
+fn write_pair(pair: &KeyValue, text: &mut Vec<u8>) -> Result<(), Failure> {
+    let KeyValue { key, create_revision, mod_revision, version, value, lease } = pair;
+    let bytes = |text: &mut Vec<u8>, name: &str, bytes: &[u8]| -> Result<(), Failure> {
+        if !bytes.is_empty() {
+            write!(text, "\"{name}\":")?;
+            write_base64(bytes, text)?;
+            text.push(b',');
+        }
+        Ok(())
+    };
+    let number = |text: &mut Vec<u8>, name: &str, number: i64| match number {
+        0 => Ok(()),
+        _ => write!(text, "\"{name}\":\"{number}\","),
+    };
+    text.push(b'{');
+    bytes(text, "key", key)?;
+    number(text, "create_revision", *create_revision)?;
+    number(text, "mod_revision", *mod_revision)?;
+    number(text, "version", *version)?;
+    bytes(text, "value", value)?;
+    number(text, "lease", *lease)?;
+    text.pop_if(|last| *last == b',');
+    text.push(b'}');
+    Ok(())
+}
+
+fn write_base64(bytes: &[u8], text: &mut Vec<u8>) -> Result<(), Failure> {
+    text.push(b'"');
+    let start = text.len();
+    text.resize(start + bytes.len().div_ceil(3) * 4, 0);
+    BASE64_STANDARD.encode_slice(bytes, &mut text[start..])?;
+    text.push(b'"');
+    Ok(())
+}
+
 /// Enough for the JSON of most messages with this size.
 fn capacity(protobuf_bytes: usize) -> usize {
     protobuf_bytes / 2 * 3 + 256
@@ -213,7 +269,6 @@ pub(super) fn error_line(status: &Status) -> Bytes {
 mod tests {
     use api::etcdserverpb as pb;
     use api::etcdserverpb::response_op::Response;
-    use api::mvccpb::KeyValue;
     use prost::Message;
 
     use super::super::routes::route;
@@ -279,6 +334,26 @@ mod tests {
             assert!(pieces.len() > 3);
             assert!(pieces.iter().all(|piece| piece.len() < 8 * PIECE_BYTES));
         }
+    }
+
+    #[test]
+    fn pairs_with_any_fields_and_blobs_have_the_text_of_the_library() {
+        let pair = |number: i64| {
+            let field = |bit: u32| if number >> bit & 1 == 1 { number - 500 } else { 0 };
+            KeyValue {
+                key: vec![0xfb; field(0).unsigned_abs() as usize % 5].into(),
+                create_revision: field(1),
+                mod_revision: field(2),
+                version: field(3),
+                value: vec![0xff; field(4).unsigned_abs() as usize].into(),
+                lease: field(5) << 50,
+            }
+        };
+        let kvs = (0..1000).map(pair).collect();
+        assert!(pieces("/v3/kv/range", &pb::RangeResponse { kvs, ..Default::default() }).len() > 1);
+        let blob = vec![0xfe; 2 * PIECE_BYTES].into();
+        let snapshot = pb::SnapshotResponse { blob, remaining_bytes: 7, ..Default::default() };
+        assert_eq!(pieces("/v3/maintenance/snapshot", &snapshot).len(), 1);
     }
 
     #[test]
