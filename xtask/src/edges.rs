@@ -116,6 +116,7 @@ pub(crate) const CRATES: &[Crate] = &[
     ),
     normal("cli", &[]),
     normal("audit-search", &["audit", "cli", "readable"]),
+    normal("undo", &["api", "cli", "readable", "usage"]),
     normal("connect", &["api", "cli", "client", "dns", "duration", "readable"]),
     normal("discovery", &["api", "client", "dns", "membership", "raftpb"]),
     normal("local", &["api", "cli", "client", "connect", "readable"]),
@@ -244,8 +245,19 @@ pub(crate) const CRATES: &[Crate] = &[
     normal(
         "quorate-backup",
         &[
-            "api", "backend", "cli", "client", "metrics", "mvcc", "readable", "replica",
-            "schedule", "tls",
+            "api",
+            "audit-search",
+            "backend",
+            "cli",
+            "client",
+            "connect",
+            "metrics",
+            "mvcc",
+            "readable",
+            "replica",
+            "schedule",
+            "tls",
+            "undo",
         ],
     ),
     // the operator
@@ -285,6 +297,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "explain",
             "manifests",
             "readable",
+            "undo",
         ],
     ),
     // tests

@@ -293,6 +293,17 @@ pub(super) const LONG_SUITES: &[LongSuite] = &[
         ..USUAL
     },
     LongSuite {
+        name: "undo",
+        about: "the undo of 1,000 objects of Kubernetes, from the history and from a backup of 1 GB, \
+                with Quorate and two releases of etcd",
+        tests: Tests::Named(&["kubetest"], &["a_deleted_namespace"]),
+        environment: &[("QUORATE_KUBE", "whole")],
+        only_without_budget: true,
+        slow_s: 1_500,
+        member: Member::Release,
+        ..USUAL
+    },
+    LongSuite {
         name: "operator",
         about: "the operator's tests in their long variants, with the API server on three \
                 members of Quorate",

@@ -13,6 +13,7 @@ pub(crate) struct Entry {
     pub result: String,
     pub user: Option<String>,
     pub certificate: Option<String>,
+    pub address: Option<String>,
     pub effect: Option<String>,
     /// Only in the lines that every member writes.
     pub index: Option<u64>,

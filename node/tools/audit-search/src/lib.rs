@@ -23,6 +23,7 @@ use clap::{CommandFactory as _, Parser, ValueHint};
 
 pub use query::Query;
 pub use report::Report;
+pub use search::search;
 
 /// Searches the audit logs of members, and prints the lines in the order of their times.
 ///

@@ -51,6 +51,18 @@ impl<'a> Report<'a> {
         self.notes.insert(note);
     }
 
+    /// The revision, the time and the caller of each line that has them. The caller is the user, or
+    /// else the certificate or the address.
+    pub fn callers(mut self) -> Vec<(i64, String, String)> {
+        self.trim();
+        let describe = |entry: Entry| {
+            let lease_end = entry.lease.map(|lease| format!("(the end of lease {lease})"));
+            let caller = entry.user.or(entry.certificate).or(entry.address).or(lease_end)?;
+            Some((entry.revision?, entry.time, caller))
+        };
+        self.entries.into_iter().filter_map(describe).collect()
+    }
+
     /// The output. Nothing in it can control a terminal.
     pub fn finish(mut self, is_json: bool) -> String {
         self.trim();

@@ -12,7 +12,10 @@ use crate::report::Report;
 use crate::source::{Source, open};
 
 /// Searches the logs at these paths, with their rotated files.
-pub(crate) fn search<'a>(query: &'a Query, paths: &[PathBuf]) -> Result<Report<'a>> {
+///
+/// # Errors
+/// A file cannot be read.
+pub fn search<'a>(query: &'a Query, paths: &[PathBuf]) -> Result<Report<'a>> {
     let mut report = Report::new(query);
     let sources = open(paths, &mut report)?;
     // The lines of calls whose result has not been read yet.

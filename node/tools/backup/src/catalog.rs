@@ -74,7 +74,7 @@ pub(crate) fn time_in(name: &str) -> Option<Timestamp> {
     (is_hex(suffix, 8) && name.bytes().all(|byte| byte.is_ascii_graphic())).then_some(time)
 }
 
-fn is_hex(text: &str, digits: usize) -> bool {
+pub(crate) fn is_hex(text: &str, digits: usize) -> bool {
     text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 

@@ -93,6 +93,7 @@ pub(crate) fn load(program: &Command, arguments: &[OsString]) -> Result<(), clap
     }
     let path = named.as_deref().unwrap_or(Path::new(DEFAULT_PATH));
     let fail = |cause: String| cli::usage(format!("{}: {cause}", path.display()));
+    let is_undo = command == variables::UNDO;
     let mut bytes = Vec::new();
     match File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes)) {
         Ok(size) if size as u64 > BYTES_MAX => {
@@ -100,6 +101,10 @@ pub(crate) fn load(program: &Command, arguments: &[OsString]) -> Result<(), clap
         }
         Ok(_) => {}
         Err(error) if error.kind() == ErrorKind::NotFound && named.is_none() => return Ok(()),
+        // An undo also works without a store, for a user who may not read the credentials of the service.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied && named.is_none() && is_undo => {
+            return Ok(());
+        }
         Err(error) => {
             return Err(fail(format!(
                 "{error}; run the command as the owner of the file, or set --config-file"
@@ -107,7 +112,7 @@ pub(crate) fn load(program: &Command, arguments: &[OsString]) -> Result<(), clap
         }
     }
     let settings = parse(program, &String::from_utf8_lossy(&bytes)).map_err(fail)?;
-    if !has_store && !settings.contains_key(&format!("{PREFIX}STORE")) {
+    if !has_store && !is_undo && !settings.contains_key(&format!("{PREFIX}STORE")) {
         return Err(fail(format!("it names no store; set {PREFIX}STORE there, or pass --store")));
     }
     for (name, setting) in &settings {
@@ -128,7 +133,7 @@ pub(crate) fn load(program: &Command, arguments: &[OsString]) -> Result<(), clap
 
 /// The file has precedence, so that a command in any shell uses the cluster and the store of the
 /// service. But the environment of the service may be a deliberate exception, which must not be
-/// overridden unnoticed: another cluster would be saved.
+/// overridden unnoticed: another cluster would be saved, or written by an undo.
 fn check_agreement(
     program: &Command,
     command: &str,
@@ -149,7 +154,9 @@ fn check_agreement(
     }
     let has_value = !setting.value.is_empty();
     let is_target = has_value && TARGET_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
-    if name.starts_with(PREFIX) || is_target && command == variables::SCHEDULE {
+    if name.starts_with(PREFIX)
+        || is_target && [variables::SCHEDULE, variables::UNDO].contains(&command)
+    {
         let or_flag = if flag.is_some() { ", or use its flag" } else { "" };
         return Err(format!(
             "{name} has another value in the environment; put the right one into this file, and unset the variable in the shell or in the drop-in of the unit{or_flag}"

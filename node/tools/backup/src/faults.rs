@@ -334,6 +334,7 @@ impl Site {
                 Command::Check(flags) => check::run(&flags),
                 Command::Schedule(flags) => service::run(flags, None, &progress),
                 Command::List(flags) => list::run(&flags),
+                other => panic!("{other:?} is not a command of this simulation"),
             }
         });
         thread.join().unwrap_or_else(|panic| {

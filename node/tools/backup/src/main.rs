@@ -8,6 +8,7 @@
 //!   delete    a snapshot, and the revisions that no other snapshot needs
 //!   schedule  runs save, archive and delete at their times, as a service without the operator
 //!   list      the backups that schedule has saved
+//!   undo      earlier keys, from the cluster's history or from a backup ──▶ the running cluster
 //! ```
 //!
 //! The operator runs the first five in Pods. The program does not use the API server: it serves its
@@ -49,6 +50,7 @@ mod signed;
 mod snapshot;
 mod store;
 mod target;
+mod undo;
 mod users;
 mod variables;
 
@@ -65,7 +67,7 @@ use crate::progress::Progress;
 /// The exit code of a process that SIGTERM has ended.
 const TERMINATED: i32 = 143;
 
-/// Saves snapshots and revisions of a cluster to an object store or to a directory, and restores them.
+/// Saves snapshots and revisions of a cluster to an object store or to a directory, and restores them or single keys.
 #[derive(Debug, Parser)]
 #[command(name = "quorate-backup", version, args_override_self = true)]
 struct Flags {
@@ -100,6 +102,11 @@ enum Command {
     /// List the backups of a schedule
     #[command(after_help = variables::HELP)]
     List(list::Flags),
+    /// Find deleted and overwritten keys, and put them back into the running cluster
+    #[command(mut_arg("store", |store| store.required(false)), after_help = undo::EXAMPLES)]
+    Undo(Box<undo::Flags>),
+    #[command(hide = true)]
+    Idle { seconds: u64 },
 }
 
 #[expect(clippy::print_stdout, reason = "the output of the command")]
@@ -154,6 +161,10 @@ fn run(command: Command, listen: Option<SocketAddr>) -> Result<String> {
     tls::install_for_libraries();
     let runtime = replica::runtime()?;
     let _entered = runtime.enter();
+    // It has its own handlers of signals, and a progress bar.
+    if let Command::Undo(flags) = &command {
+        return undo::run(flags);
+    }
     // The first process of a container ignores signals that it does not handle.
     let mut terminate = signal(SignalKind::terminate()).context("cannot handle SIGTERM")?;
     tokio::spawn(async move {
@@ -173,6 +184,8 @@ fn run(command: Command, listen: Option<SocketAddr>) -> Result<String> {
         Command::Check(flags) => check::run(&flags),
         Command::Schedule(flags) => service::run(flags, listen, &progress),
         Command::List(flags) => list::run(&flags),
+        Command::Undo(flags) => undo::run(&flags),
+        Command::Idle { seconds } => Ok(undo::idle(seconds)),
     }
 }
 

@@ -48,6 +48,8 @@ pub(crate) struct Replay {
     pub(crate) time: Option<Timestamp>,
     /// The result is the state of this time, or of that of the last applied revision if it is later.
     pub(crate) state_at: Timestamp,
+    /// The revisions from this one on stay readable.
+    pub(crate) kept_from: i64,
 }
 
 impl Replay {
@@ -128,8 +130,11 @@ impl Replay {
             uncommitted += segment.encoded_len() as u64;
             if uncommitted >= COMMIT_BYTES {
                 uncompacted += std::mem::take(&mut uncommitted);
-                if uncompacted >= database.size_bytes()? / COMPACT_DIVISOR {
-                    database.compact(database.mvcc.revision())?;
+                let revision = database.mvcc.revision().min(self.kept_from);
+                if uncompacted >= database.size_bytes()? / COMPACT_DIVISOR
+                    && revision > database.mvcc.compact_revision().max(0)
+                {
+                    database.compact(revision)?;
                     while database.compaction_step()? {}
                     uncompacted = 0;
                 }
@@ -166,7 +171,11 @@ fn check_complete(current: i64, expected: i64) -> Result<()> {
 
 /// Whether a transaction was made after a time. It is only known to be between two times, which are
 /// far apart if the archiver was interrupted.
-fn is_after(time: Timestamp, segment: &Segment, transaction: &Transaction) -> Result<bool> {
+pub(crate) fn is_after(
+    time: Timestamp,
+    segment: &Segment,
+    transaction: &Transaction,
+) -> Result<bool> {
     if transaction.received_us <= time.as_microsecond() {
         return Ok(false);
     }

@@ -51,7 +51,7 @@ pub(crate) struct Flags {
     #[arg(long, group = "target")]
     revision: Option<i64>,
     /// Apply archived revisions up to this time, such as 2026-12-24T18:00:00Z
-    #[arg(long, group = "target", value_parser = parse_time)]
+    #[arg(long, group = "target", value_parser = undo::parse_time)]
     time: Option<Timestamp>,
     /// Apply all archived revisions
     #[arg(long, group = "target")]
@@ -86,14 +86,6 @@ pub(crate) struct Flags {
     reject_auth: bool,
     #[command(flatten)]
     store: store::Flags,
-}
-
-fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
-    let text = text.trim();
-    let text = text.strip_suffix(" UTC").map_or_else(|| text.to_owned(), |time| format!("{time}Z"));
-    text.parse().map_err(|_| {
-        "expected a date, a time and an offset, such as 2026-12-24T18:00:00Z or 2026-12-24T19:00:00+01:00"
-    })
 }
 
 impl Flags {
@@ -258,19 +250,4 @@ fn adapt_auth(writer: &mut Writer, flags: &Flags) -> Result<()> {
         writer.put(Bucket::AuthUsers, name.as_bytes(), user.encode_to_vec().into());
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_has_an_offset_or_is_refused_with_an_example() {
-        for text in ["2027-01-05T15:00:00Z", "2027-01-05 15:00 UTC", "2027-01-05 16:00:00+01:00"] {
-            assert_eq!(parse_time(text).unwrap().to_string(), "2027-01-05T15:00:00Z");
-        }
-        for text in ["Tue Jan  5 15:00:00 UTC 2027", "2027-01-05 15:00", "2027-01-05", ""] {
-            assert!(parse_time(text).unwrap_err().contains("such as 2026-"), "{text}");
-        }
-    }
 }

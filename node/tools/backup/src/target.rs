@@ -72,6 +72,7 @@ pub(crate) fn plan(store: &Store, key: &str, target: Target) -> Result<Replay> {
         last,
         time,
         state_at,
+        kept_from: i64::MAX,
     })
 }
 

@@ -12,9 +12,10 @@ pub(crate) const HELP: &str = "Each flag of schedule is also a variable, and a l
 pub(crate) const PREFIX: &str = "QUORATE_BACKUP_";
 
 pub(crate) const SCHEDULE: &str = "schedule";
+pub(crate) const UNDO: &str = "undo";
 
 /// The `--directory` of the other commands is that of one cluster, below the one of `schedule`.
-const WITH_ALL_CLUSTERS: [&str; 3] = [SCHEDULE, "list", "restore"];
+const WITH_ALL_CLUSTERS: [&str; 4] = [SCHEDULE, "list", "restore", UNDO];
 
 /// The operator's fields that the errors of a store name, and what takes their place.
 const FIELDS: [(&str, &str); 9] = [

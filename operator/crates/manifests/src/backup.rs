@@ -6,6 +6,7 @@
 mod check;
 mod inherited;
 mod store;
+mod undo;
 
 use std::collections::BTreeMap;
 
@@ -23,6 +24,7 @@ use sha2::{Digest as _, Sha256};
 
 pub use self::check::{CHECKED_MAX, check_pod, checked_keys};
 pub use self::store::store_claim;
+pub use self::undo::undo_pod;
 use crate::image::{image_of_backup, pull_policy};
 use crate::names::{MANAGED_BY, METRICS_PORT, REVISION_LABEL, TLS_PATH, operator_secret_name};
 use crate::pod::{SAFE_TO_EVICT, of_user, resources, secret_volume, some};
@@ -127,13 +129,7 @@ pub fn save_pod(
     let spec = &backup.spec;
     let mut command = Command::default();
     command.flag("name", snapshot_name(backup));
-    command.flag("scratch-dir", SCRATCH_PATH);
-    let scratch = Volume {
-        name: "scratch".to_owned(),
-        empty_dir: Some(EmptyDirVolumeSource::default()),
-        ..Volume::default()
-    };
-    command.mount(scratch, SCRATCH_PATH, false);
+    command.use_scratch();
     command.use_store(&spec.store, false);
     command.use_cluster(cluster, source, tls);
     command.flag("endpoints", endpoints(cluster, tls, settings));
@@ -263,7 +259,7 @@ pub fn add_restore(
 }
 
 /// With a part of the UID, so that a later backup of the same name gets its own snapshot.
-fn snapshot_name(backup: &QuorateBackup) -> String {
+pub fn snapshot_name(backup: &QuorateBackup) -> String {
     // An object that was restored has another UID than the one that saved its snapshot.
     let saved = backup.recorded_snapshot().and_then(|snapshot| {
         let file = snapshot.key.rsplit_once('/')?.1;
@@ -340,6 +336,16 @@ impl Command {
 
     fn mount_secret(&mut self, name: &str, secret: &str, path: &str) {
         self.mount(secret_volume(name, secret), path, true);
+    }
+
+    fn use_scratch(&mut self) {
+        self.flag("scratch-dir", SCRATCH_PATH);
+        let scratch = Volume {
+            name: "scratch".to_owned(),
+            empty_dir: Some(EmptyDirVolumeSource::default()),
+            ..Volume::default()
+        };
+        self.mount(scratch, SCRATCH_PATH, false);
     }
 
     fn use_cluster(&mut self, cluster: &QuorateCluster, source: &BackupSource, tls: bool) {

@@ -7,7 +7,7 @@ use audit_search::{Query, Report};
 use clap::Args;
 
 use crate::flags::{KubectlFlags, Output};
-use crate::kubectl::Kubectl;
+use crate::kubectl::{Kubectl, Member};
 use crate::print;
 
 /// A Pod reads some gigabytes in this time. `kubectl exec` waits without end on a node that hangs.
@@ -34,8 +34,26 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
         "{0} has no members, expected at least one with an audit log; run `kubectl quorate status {0}` for the reason",
         flags.name
     );
-    let arguments = flags.query.arguments();
-    let mut report = Report::new(&flags.query);
+    let (report, failures) = search(&kubectl, &members, &flags.query);
+    if failures.len() < members.len() {
+        print(&report.finish(flags.output.is_json()))?;
+    }
+    ensure!(
+        failures.is_empty(),
+        "the calls that these members have served are missing; they need a running Pod and spec.options.audit\n{}",
+        failures.join("\n")
+    );
+    Ok(())
+}
+
+/// The lines of all members, and an indented line for each member whose log is missing.
+pub(crate) fn search<'a>(
+    kubectl: &Kubectl,
+    members: &[Member],
+    query: &'a Query,
+) -> (Report<'a>, Vec<String>) {
+    let arguments = query.arguments();
+    let mut report = Report::new(query);
     let mut failures = Vec::new();
     for pod in members.iter().map(|member| member.metadata.name.as_str()) {
         let mut words = vec!["exec", pod, "-c", manifests::CONTAINER, "--"];
@@ -46,13 +64,5 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
             Err(error) => failures.push(format!("  {pod}: {}", format!("{error:#}").trim())),
         }
     }
-    if failures.len() < members.len() {
-        print(&report.finish(flags.output.is_json()))?;
-    }
-    ensure!(
-        failures.is_empty(),
-        "the calls that these members have served are missing; they need a running Pod and spec.options.audit\n{}",
-        failures.join("\n")
-    );
-    Ok(())
+    (report, failures)
 }

@@ -47,6 +47,8 @@ pub(crate) enum Command {
     Backup(crate::backup::Flags),
     /// Create a new cluster from a backup or from a point in time, and show the progress
     Restore(crate::restore::Flags),
+    /// Find deleted and overwritten keys, and put them back into the running cluster
+    Undo(Box<crate::undo::Flags>),
     /// Show the progress of a migration from or to etcd, or take its next step
     Migrate(crate::migrate::Flags),
     /// List the volume claims that deleted clusters and removed members have left

@@ -88,7 +88,7 @@ fn complete(current: &str, before: &[String]) -> (Vec<String>, u8) {
     let found = match (command.get_name(), words) {
         ("completion", []) => ["bash", "zsh", "fish"].map(str::to_owned).to_vec(),
         (
-            "status" | "explain" | "console" | "audit" | "promote" | "recover" | "backup"
+            "status" | "explain" | "console" | "audit" | "undo" | "promote" | "recover" | "backup"
             | "claims" | "restart" | "stop" | "start" | "move-leader" | "approve" | "report",
             [],
         ) => clusters(&kubectl),

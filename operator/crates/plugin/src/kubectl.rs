@@ -35,8 +35,18 @@ pub(crate) struct KubectlError {
     stderr: String,
 }
 
+impl KubectlError {
+    /// For a kubectl that has written its message to the plugin's standard error.
+    pub(crate) fn printed(code: Option<i32>) -> Self {
+        Self { code: code_of(code), stderr: String::new() }
+    }
+}
+
 impl fmt::Display for KubectlError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.stderr.is_empty() {
+            return Ok(());
+        }
         writeln!(f, "{}", self.stderr.trim_end())
     }
 }

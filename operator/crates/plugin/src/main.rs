@@ -10,6 +10,7 @@
 //!                 recover ──▶ kubectl annotate      quorate.dev/recover-from; the operator executes it
 //!                 backup  ──▶ kubectl create        QuorateBackup
 //!                 restore ──▶ kubectl create        QuorateCluster with bootstrap.restoreFrom
+//!                 undo    ──▶ kubectl create, exec  quorate-backup undo, in a Pod of its own
 //!                 migrate ──▶ kubectl get, patch    spec.migration, and its status
 //!                 claims  ──▶ kubectl get           PersistentVolumeClaim
 //!                 report  ──▶ kubectl get, logs     an archive for support, with exec and port-forward
@@ -44,6 +45,7 @@ mod status;
 mod steer;
 #[cfg(test)]
 mod tests;
+mod undo;
 mod words;
 
 use std::io::Write as _;
@@ -98,6 +100,7 @@ fn run(arguments: &[String]) -> Result<()> {
         Some(Command::Recover(flags)) => recover::command(&flags),
         Some(Command::Backup(flags)) => backup::command(&flags),
         Some(Command::Restore(flags)) => restore::command(&flags),
+        Some(Command::Undo(flags)) => undo::command(&flags),
         Some(Command::Migrate(flags)) => migrate::command(&flags),
         Some(Command::Claims(flags)) => claims::command(&flags),
         Some(Command::Report(flags)) => report::command(&flags),

@@ -112,7 +112,7 @@ pub(crate) fn connect_flags(cluster: &Cluster, members: &[Member]) -> Vec<String
 
 /// The members' endpoints inside the Kubernetes cluster. The list in the cluster's status begins with the Service,
 /// which is not a member. Without a quorum it has no voters, and the peer URLs are used.
-fn endpoints(cluster: &Cluster, members: &[Member]) -> Vec<String> {
+pub(crate) fn endpoints(cluster: &Cluster, members: &[Member]) -> Vec<String> {
     let voters = cluster.status.iter().flat_map(|status| &status.endpoints);
     let peers = members
         .iter()

@@ -55,6 +55,8 @@ fn measure(flags: &Flags, keys: u64, create: &dyn Fn() -> Result<Store>) -> Resu
     calls::reads_and_writes(&mut times);
     commands::run(&mut times, flags, backups)?;
     calls::leases_and_users(&mut times)?;
+    calls::membership(&mut times);
+    commands::undo(&mut times, flags)?;
     calls::deletions(&mut times)?;
     let mut rows = times.rows;
     if store.side == Side::Quorate {

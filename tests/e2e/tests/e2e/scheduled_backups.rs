@@ -3,6 +3,7 @@
 //! `tests/release/test_backups.py` runs it under systemd.
 
 mod machines;
+mod undo;
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;

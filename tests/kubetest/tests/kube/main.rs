@@ -23,6 +23,7 @@ mod kubeadm;
 mod run;
 mod soak;
 mod static_pod;
+mod undo;
 mod usage;
 mod writer;
 
@@ -64,6 +65,13 @@ fn the_usage_of_an_api_servers_store_agrees_with_a_scan() {
 fn the_audit_log_under_an_api_server_agrees_with_a_watch() {
     if has_tools("the_audit_log_under_an_api_server_agrees_with_a_watch") {
         audit::run();
+    }
+}
+
+#[test]
+fn a_deleted_namespace_and_type_return_with_their_uids() {
+    if has_tools("a_deleted_namespace_and_type_return_with_their_uids") {
+        if is_whole() { undo::whole() } else { undo::slice() }
     }
 }
 

@@ -13,6 +13,7 @@ pub(crate) mod s3;
 mod snapshots;
 mod stores;
 pub(crate) mod tool;
+mod undo;
 
 #[track_caller]
 pub(crate) fn assert_contains(text: &str, part: &str) {

@@ -25,9 +25,14 @@ for word in "$@"; do
     if [ "$word" = exec ]; then
         echo "$*" >> LOG
         while [ "$1" != exec ]; do shift; done
-        volume=LOG-volume-$2
+        pod=$2
+        volume=LOG-volume-$pod
         while [ "$1" != -- ]; do shift; done
         shift
+        if [ "$1" = quorate-backup ]; then
+            shift
+            exec "TASKS/$(REAL get pod "$pod" --output=jsonpath={.metadata.uid})/exec" "$@"
+        fi
         for argument; do
             shift
             case $argument in /var/lib/quorate/*) argument=$volume${argument#/var/lib/quorate};; esac
@@ -56,6 +61,7 @@ impl User {
         fs::create_dir_all(&dir).expect("the test directory is writable");
         let kubectl = KUBECTL
             .replace("REAL", &program("kubectl").display().to_string())
+            .replace("TASKS", &world.kubelet.tasks_dir().display().to_string())
             .replace("LOG", &dir.join("log").display().to_string());
         fs::write(dir.join("kubectl"), kubectl).expect("the test directory is writable");
         fs::set_permissions(dir.join("kubectl"), fs::Permissions::from_mode(0o755))

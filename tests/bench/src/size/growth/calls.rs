@@ -104,6 +104,31 @@ pub(super) fn leases_and_users(times: &mut Times<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Adds, updates and removes a learner that never starts.
+pub(super) fn membership(times: &mut Times<'_>) {
+    let store = times.store;
+    let change = async {
+        let mut connection = Connection::open(&store.endpoint()).await?;
+        // Ports of this process, which never answer.
+        let [first, second] = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0"));
+        let listeners = [first?, second?];
+        let urls = |index: usize| {
+            listeners[index].local_addr().map(|address| vec![format!("http://{address}")])
+        };
+        let add = pb::MemberAddRequest { peer_urls: urls(0)?, is_learner: true };
+        let added: pb::MemberAddResponse =
+            connection.unary("/etcdserverpb.Cluster/MemberAdd", &add).await?;
+        let id = added.member.context("no member was added")?.id;
+        let update = pb::MemberUpdateRequest { id, peer_urls: urls(1)? };
+        connection.unary::<()>("/etcdserverpb.Cluster/MemberUpdate", &update).await?;
+        connection
+            .unary::<()>("/etcdserverpb.Cluster/MemberRemove", &pb::MemberRemoveRequest { id })
+            .await?;
+        Ok(())
+    };
+    times.add("change of a member", CONSTANT, 3, || store.runtime.block_on(change));
+}
+
 pub(super) fn deletions(times: &mut Times<'_>) -> Result<()> {
     let delete =
         pb::DeleteRangeRequest { key: all().key, range_end: all().range_end, prev_kv: false };

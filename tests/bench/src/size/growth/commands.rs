@@ -4,15 +4,19 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
+use api::etcdserverpb as pb;
 
 use super::{CONSTANT, LINEAR, Row, Times};
 use crate::compare::{Side, program};
 use crate::size::Flags;
 use crate::size::backup::Backup;
-use crate::size::store::{PREFIX, Store};
+use crate::size::store::{PREFIX, PREFIX_END, Store};
 
 /// There is one old backup for this many keys.
 const KEYS_PER_BACKUP: u64 = 3000;
+
+/// An undo of ten times as many keys may take this much longer.
+const UNDO_GROWTH: f64 = 12.0;
 
 /// The most that `--retention-count` accepts.
 const RETENTION_COUNT_MAX: u64 = 10_000;
@@ -66,6 +70,25 @@ pub(super) fn run(
         times.add("backup list", LINEAR, 1, || execute(program, &["list", &place[0], &place[1]]));
         times.add("backup with retention", LINEAR, 1, || schedule(program, store, &place, 7));
     }
+    Ok(())
+}
+
+/// Deletes all keys, and puts them back.
+pub(super) fn undo(times: &mut Times<'_>, flags: &Flags) -> Result<()> {
+    let Some(program) = &flags.backup_program else { return Ok(()) };
+    let store = times.store;
+    let revision = store.status()?.header.context("a status has no header")?.revision;
+    let delete =
+        pb::DeleteRangeRequest { key: PREFIX.into(), range_end: PREFIX_END.into(), prev_kv: false };
+    store.download("/etcdserverpb.KV/DeleteRange", &delete)?;
+    let endpoints = format!("--endpoints={}", store.endpoint());
+    let scratch = format!("--scratch-dir={}", store.dir().display());
+    let list = ["undo", &endpoints, &scratch, "--prefix", PREFIX];
+    times.add("undo: list", LINEAR, 1, || execute(program, &list));
+    let revision = format!("--revision={revision}");
+    times.add("undo", UNDO_GROWTH, 1, || {
+        execute(program, &[&list[..], &[&revision, "--yes"]].concat())
+    });
     Ok(())
 }
 

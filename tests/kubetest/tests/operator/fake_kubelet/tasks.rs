@@ -5,6 +5,7 @@
 //! are replaced by directories of this machine.
 
 use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -39,6 +40,11 @@ impl Drop for Task {
 }
 
 impl Kubelet {
+    /// It has a directory for the UID of each Pod, in which `exec` runs the program as in its container.
+    pub(crate) fn tasks_dir(&self) -> PathBuf {
+        self.with(|state| state.dir.join("tasks"))
+    }
+
     /// Runs such a container, if the Pod has one. Returns whether the Pod has a member that may start.
     pub(super) async fn sync_task(
         &self,
@@ -59,7 +65,7 @@ impl Kubelet {
         let is_init = !spec.containers.contains(container);
         let restarts = spec.restart_policy.as_deref() != Some("Never");
         let uid = pod.uid().unwrap_or_default();
-        let dir = self.with(|state| state.dir.join("tasks").join(&uid));
+        let dir = self.tasks_dir().join(&uid);
         let mut task = self.with(|state| state.tasks.remove(&uid)).unwrap_or_default();
         if let Some(Ok(Some(exit))) = task.child.as_mut().map(Child::try_wait) {
             let message = fs::read_to_string(dir.join("termination-log")).unwrap_or_default();
@@ -139,6 +145,7 @@ impl Kubelet {
             }
             command.envs(value.map(|value| (&variable.name, value)));
         }
+        write_exec(&dir.join("exec"), &command, &paths);
         let log = self.with(|state| log_path(&state.dir, &namespace, &pod.name_any()));
         let log = || {
             File::options()
@@ -150,4 +157,20 @@ impl Kubelet {
         command.stdin(Stdio::null()).stdout(log()).stderr(log());
         Ok(command)
     }
+}
+
+/// A script that runs the program of a command with other arguments, and with the same variables and paths.
+fn write_exec(file: &Path, command: &Command, paths: &[(&str, PathBuf)]) {
+    let mut script = "#!/bin/bash\n".to_owned();
+    for (from, to) in paths {
+        script +=
+            &format!("from='={from}' to='={}'; set -- \"${{@/\"$from\"/$to}}\"\n", to.display());
+    }
+    script += "exec env --ignore-environment";
+    for (name, value) in command.get_envs() {
+        script += &format!(" '{}={}'", name.display(), value.unwrap_or_default().display());
+    }
+    script += &format!(" '{}' \"$@\"\n", command.get_program().display());
+    fs::write(file, script).expect("the test directory is writable");
+    fs::set_permissions(file, fs::Permissions::from_mode(0o755)).expect("the file is accessible");
 }

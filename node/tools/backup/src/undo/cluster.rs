@@ -1,0 +1,330 @@
+//! The running cluster. Every call may be repeated, so a member that fails is replaced by the next.
+
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
+
+use ::undo::{Answer, Compacted, History, KeyRange, Page, Scope, Writer};
+use anyhow::{Result, anyhow, bail, ensure};
+use api::Code;
+use api::etcdserverpb as pb;
+use client::{Connection, Error};
+use connect::{Cause, Defaults, Failure, Link, Target, Variables, summarize, within};
+use prost::Message;
+use readable::{printable, size};
+use replica::wait;
+
+use super::Flags;
+use super::interrupt::Interrupt;
+use crate::progress::Progress;
+
+const RANGE: &str = "/etcdserverpb.KV/Range";
+
+/// A page of a large range takes etcd seconds.
+const DEFAULTS: Defaults = Defaults {
+    command_timeout: Duration::from_secs(20),
+    ..Defaults::with_timeout(Duration::from_secs(3))
+};
+
+/// A call is repeated for this long, which outlasts an election and the restart of a member.
+const RETRY_TIME: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// A database needs about this part more than the keys and values.
+const OVERHEAD_DIVISOR: u64 = 8;
+
+pub(super) struct Cluster<'a> {
+    target: Target,
+    /// A key that the user may read, if the user may read the scope.
+    own_key: KeyRange,
+    id: Cell<Option<u64>>,
+    link: RefCell<Option<Link>>,
+    next_endpoint: Cell<usize>,
+    interrupt: &'a Interrupt,
+    progress: &'a Progress,
+}
+
+/// The cluster while a plan is written.
+pub(super) struct Writing<'a> {
+    cluster: &'a Cluster<'a>,
+    keys: u64,
+}
+
+/// The result of a call, unless no member gives one.
+struct Reply<R> {
+    result: Result<R, Error>,
+    is_repeated: bool,
+}
+
+impl<'a> Cluster<'a> {
+    /// Tries each endpoint once.
+    pub(super) fn connect(
+        flags: &Flags,
+        scope: &Scope,
+        interrupt: &'a Interrupt,
+        progress: &'a Progress,
+    ) -> Result<Self> {
+        let id = flags.cluster_id.as_deref().map(|id| u64::from_str_radix(id.trim(), 16));
+        let id =
+            id.transpose().map_err(|_| cli::usage("--cluster-id must be 16 hexadecimal digits"))?;
+        let cluster = Self {
+            target: flags.connect.resolve(&Variables::of_process(), DEFAULTS)?,
+            own_key: KeyRange::key(&scope.bounds().start),
+            id: Cell::new(id),
+            link: RefCell::new(None),
+            next_endpoint: Cell::new(0),
+            interrupt,
+            progress,
+        };
+        let mut failures = Vec::new();
+        for endpoint in &cluster.target.endpoints {
+            let Err(error) = cluster.link() else { return Ok(cluster) };
+            let failure = cluster.target.failure(endpoint, &error);
+            if failure.cause.is_final() {
+                return Err(cluster.explain(&error));
+            }
+            failures.push(failure);
+        }
+        bail!("no member with a quorum can be used: {}", summarize(&failures).join("; "))
+    }
+
+    /// As in the names of backups.
+    pub(super) fn id(&self) -> String {
+        format!("{:016x}", self.id.get().unwrap_or_default())
+    }
+
+    pub(super) fn revision(&self) -> Result<i64> {
+        let response: pb::RangeResponse = self.call(RANGE, &self.probe(0))?;
+        Ok(response.header.map_or(0, |header| header.revision))
+    }
+
+    /// The oldest revision that can be read. No call returns it, so this is a binary search.
+    pub(super) fn oldest_revision(&self) -> Result<i64> {
+        let (mut compacted, mut readable) = (0, self.revision()?);
+        while readable - compacted > 1 {
+            let middle = compacted + (readable - compacted) / 2;
+            match self.try_call::<pb::RangeResponse>(RANGE, &self.probe(middle))?.result {
+                Ok(_) => readable = middle,
+                Err(error) if error.is(&api::Error::Compacted) => compacted = middle,
+                Err(error) => return Err(self.explain(&error)),
+            }
+        }
+        Ok(readable)
+    }
+
+    pub(super) fn has_lease(&self, id: i64) -> Result<bool> {
+        let request = pb::LeaseTimeToLiveRequest { id, keys: false };
+        let response: pb::LeaseTimeToLiveResponse =
+            self.call("/etcdserverpb.Lease/LeaseTimeToLive", &request)?;
+        Ok(response.ttl >= 0 && response.granted_ttl > 0)
+    }
+
+    pub(super) fn member_ids(&self) -> Result<Vec<u64>> {
+        let response: pb::MemberListResponse =
+            self.call("/etcdserverpb.Cluster/MemberList", &pb::MemberListRequest::default())?;
+        Ok(response.members.iter().map(|member| member.id).collect())
+    }
+
+    /// Writes that reach the quota would stop those of all clients. etcd 3.5 does not report its quota,
+    /// and a user may lack the permission for the status.
+    pub(super) fn check_room(&self, bytes: u64) -> Result<()> {
+        let reply =
+            self.try_call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest::default())?;
+        let status: pb::StatusResponse = reply.result.unwrap_or_default();
+        let [quota, used] =
+            [status.db_size_quota, status.db_size_in_use].map(|size| size.max(0) as u64);
+        let needed = bytes + bytes / OVERHEAD_DIVISOR;
+        ensure!(
+            quota == 0 || used + needed <= quota,
+            "the store is too full, so nothing was written: the plan needs about {}, and {} of the quota of {} are in use; raise --quota-backend-bytes, or make room; a compaction also removes the revisions to undo from, so save a snapshot first",
+            size(needed),
+            size(used),
+            size(quota)
+        );
+        Ok(())
+    }
+
+    /// A connection for a stream.
+    pub(super) fn connection(&self) -> Result<Connection> {
+        // This also replaces a connection that has ended, and a token that has expired.
+        self.revision()?;
+        let link = self.link().map_err(|error| self.explain(&error))?;
+        wait(within(self.target.command_timeout, link.authorized()))
+            .map_err(|error| self.explain(&error))
+    }
+
+    /// From now on, a signal ends the command between two transactions.
+    pub(super) fn writer(&self, keys: u64) -> Writing<'_> {
+        self.interrupt.defer();
+        Writing { cluster: self, keys }
+    }
+
+    /// The error of a call, with what to do.
+    pub(super) fn explain(&self, error: &Error) -> anyhow::Error {
+        if error.is(&api::Error::NoSpace) {
+            return anyhow!(
+                "the store is full ({error}); raise --quota-backend-bytes or make room, and with etcd run `etcdctl alarm disarm`; a compaction also removes the revisions to undo from, so save a snapshot first"
+            );
+        }
+        let failure = self.failure(error);
+        if failure.cause == Cause::PermissionDenied {
+            return anyhow!(
+                "{}; an undo needs a user who may read and write all selected keys",
+                failure.reason()
+            );
+        }
+        failure.into()
+    }
+
+    fn failure(&self, error: &Error) -> Failure {
+        let endpoints = &self.target.endpoints;
+        let last = (self.next_endpoint.get() + endpoints.len() - 1) % endpoints.len();
+        self.target.failure(&endpoints[last], error)
+    }
+
+    fn call<R: Message + Default>(&self, path: &'static str, request: &impl Message) -> Result<R> {
+        self.try_call(path, request)?.result.map_err(|error| self.explain(&error))
+    }
+
+    fn try_call<R: Message + Default>(
+        &self,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<Reply<R>> {
+        let start = Instant::now();
+        let mut is_repeated = false;
+        loop {
+            let timeout = self.target.command_timeout;
+            match self.link().and_then(|link| wait(within(timeout, link.unary(path, request)))) {
+                Err(error) if is_transient(&error) => {
+                    self.link.take();
+                    self.interrupt.check()?;
+                    ensure!(
+                        start.elapsed() < RETRY_TIME,
+                        "no member has answered for {RETRY_TIME:?}: {}",
+                        self.failure(&error)
+                    );
+                }
+                result => return Ok(Reply { result, is_repeated }),
+            }
+            is_repeated = true;
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    /// The open connection, or one to the next endpoint if that has a quorum in the same cluster.
+    fn link(&self) -> Result<Link, Error> {
+        if let Some(link) = &*self.link.borrow() {
+            return Ok(link.clone());
+        }
+        let endpoint = &self.target.endpoints[self.next_endpoint.get()];
+        self.next_endpoint.set((self.next_endpoint.get() + 1) % self.target.endpoints.len());
+        let link = wait(self.target.open(endpoint))?;
+        let probe = self.probe(0);
+        let response: pb::RangeResponse =
+            wait(within(self.target.command_timeout, link.unary(RANGE, &probe)))?;
+        let found = response.header.map_or(0, |header| header.cluster_id);
+        if self.id.get().is_some_and(|id| id != found) {
+            return Err(Error::Broken(format!(
+                "it is a member of cluster {found:016x}, expected {}",
+                self.id()
+            )));
+        }
+        self.id.set(Some(found));
+        self.link.replace(Some(link.clone()));
+        Ok(link)
+    }
+
+    fn probe(&self, revision: i64) -> pb::RangeRequest {
+        pb::RangeRequest {
+            key: self.own_key.start.clone(),
+            count_only: true,
+            revision,
+            ..pb::RangeRequest::default()
+        }
+    }
+}
+
+impl History for Cluster<'_> {
+    fn page(&self, range: &KeyRange, revision: i64, limit: usize) -> Result<Page> {
+        let mut request = pb::RangeRequest {
+            key: range.start.clone(),
+            range_end: range.end.clone(),
+            revision,
+            limit: limit as i64,
+            ..pb::RangeRequest::default()
+        };
+        loop {
+            match self.try_call::<pb::RangeResponse>(RANGE, &request)?.result {
+                Ok(response) => return Ok(Page { pairs: response.kvs, has_more: response.more }),
+                Err(error) if error.is(&api::Error::Compacted) => {
+                    bail!(Compacted(error.to_string()))
+                }
+                // Large values follow small ones, and the member limits its responses.
+                Err(error) if has_code(&error, Code::ResourceExhausted) && request.limit > 1 => {
+                    request.limit /= 2
+                }
+                Err(error) => return Err(self.explain(&error)),
+            }
+        }
+    }
+}
+
+impl Writer for Writing<'_> {
+    fn transact(&self, request: &pb::TxnRequest) -> Result<Answer> {
+        let cluster = self.cluster;
+        cluster.interrupt.check()?;
+        let Reply { result, is_repeated } = cluster.try_call("/etcdserverpb.KV/Txn", request)?;
+        match result {
+            Ok(response) => Ok(Answer::Executed { response, is_repeated }),
+            Err(error) if concerns_batch(&error) => {
+                Ok(Answer::Rejected(printable(&error.to_string())))
+            }
+            Err(error) => Err(cluster.explain(&error)),
+        }
+    }
+
+    fn pause(&self, time: Duration) -> Result<()> {
+        let Cluster { progress, interrupt, .. } = self.cluster;
+        progress.step(format!("waiting {time:?} for the controllers of Kubernetes"));
+        let start = Instant::now();
+        while let Some(rest) = time.checked_sub(start.elapsed()) {
+            interrupt.check()?;
+            std::thread::sleep(rest.min(RETRY_PAUSE));
+        }
+        Ok(())
+    }
+
+    fn advance(&self, keys: u64) {
+        self.cluster.progress.step("writing");
+        self.cluster.progress.advance(keys, self.keys);
+    }
+}
+
+/// Whether another member, or the same one a moment later, may succeed.
+fn is_transient(error: &Error) -> bool {
+    let refusals = [
+        api::Error::TooManyRequests,
+        api::Error::NotSupportedForLearner,
+        api::Error::TimeoutLeaderTransfer,
+    ];
+    error.is_broken() && !Cause::of(error).is_denial()
+        || has_code(error, Code::Unavailable)
+        || has_code(error, Code::DeadlineExceeded)
+        || refusals.iter().any(|refusal| error.is(refusal))
+}
+
+/// Whether a part of the same keys may be accepted.
+fn concerns_batch(error: &Error) -> bool {
+    let refusals = [
+        api::Error::TooManyOps,
+        api::Error::RequestTooLarge,
+        api::Error::ResponseTooLarge,
+        api::Error::LeaseNotFound,
+    ];
+    refusals.iter().any(|refusal| error.is(refusal))
+        || error.to_string().contains("message larger than max")
+}
+
+fn has_code(error: &Error, wanted: Code) -> bool {
+    matches!(error, Error::Status { code, .. } if *code == wanted as u32)
+}

@@ -1,0 +1,308 @@
+//! Which objects cannot return, and whether their deletion is still running.
+//!
+//! An object is left out only on proof. If a value that would decide it is encrypted, it returns.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Result, bail};
+use api::mvccpb::KeyValue;
+use bytes::Bytes;
+use readable::printable;
+
+use super::object::{Object, Owner, Spec};
+use super::registry::{Place, Registry};
+use crate::history::{Compacted, KeyRange, View};
+use crate::summary::Fate;
+
+/// An object that is missing or overwritten.
+pub(crate) struct Candidate {
+    pub(crate) key: Bytes,
+    pub(crate) object: Object,
+    /// Of its change in the plan's file.
+    pub(crate) offset: u64,
+    pub(crate) bytes: usize,
+    pub(crate) fate: Fate,
+    /// The particulars of the fate, or nothing.
+    pub(crate) remark: String,
+}
+
+impl Candidate {
+    pub(crate) fn is_written(&self) -> bool {
+        self.fate.is_written()
+    }
+
+    fn leave_out(&mut self, fate: Fate, remark: String) {
+        self.fate = fate;
+        self.remark = printable(&remark);
+    }
+}
+
+/// The signs that a deletion is still running, from the objects that exist now.
+#[derive(Default)]
+pub(crate) struct Survivors {
+    /// One that was marked for deletion since the last good state.
+    pub(crate) terminating: Option<String>,
+    /// For the UID of an owner, one object that has no other owner.
+    pub(crate) dependents: BTreeMap<String, String>,
+}
+
+/// The state of the cluster, for the checks.
+pub(crate) struct Checks<'a> {
+    pub(crate) registry: &'a Registry,
+    pub(crate) then: View<'a>,
+    pub(crate) now: View<'a>,
+    /// Only a deletion that is certain to remove the objects again is an error.
+    pub(crate) ignores_running_deletion: bool,
+}
+
+/// The last version of an object without a deletion timestamp; `None` if that is compacted.
+pub(crate) fn before_deletion(view: View<'_>, mut pair: KeyValue) -> Result<Option<KeyValue>> {
+    while Object::parse(&pair.value).is_some_and(|object| object.is_terminating) {
+        // The first version is terminating if somebody has copied it. Revision 0 would be the current.
+        if pair.version <= 1 || pair.mod_revision <= 1 {
+            return Ok(None);
+        }
+        match view.at(pair.mod_revision - 1).get(&pair.key) {
+            Ok(Some(earlier)) if earlier.mod_revision < pair.mod_revision => pair = earlier,
+            Err(error) if !error.is::<Compacted>() => return Err(error),
+            _ => return Ok(None),
+        }
+    }
+    Ok(Some(pair))
+}
+
+/// The error for an object whose deletion would remove what returns.
+pub(crate) fn still_running(name: &str) -> anyhow::Error {
+    anyhow::anyhow!(
+        "{name} is still being deleted, and its controllers would delete again what returns; nothing was written; wait until kubectl no longer finds it, or see its finalizers for what it waits for"
+    )
+}
+
+impl Checks<'_> {
+    /// Changes the fate of the candidates that cannot return.
+    pub(crate) fn run(&self, candidates: &mut [Candidate], survivors: &Survivors) -> Result<()> {
+        self.check_addresses(candidates)?;
+        self.check_volumes(candidates)?;
+        let mut owners = Owners::default();
+        // An object that stays away may be the owner or the container of others.
+        let written = |all: &[Candidate]| all.iter().filter(|one| one.is_written()).count();
+        loop {
+            let before = written(candidates);
+            self.check_containers(candidates)?;
+            self.check_owners(candidates, &mut owners)?;
+            if written(candidates) == before {
+                break;
+            }
+        }
+        if let Some(name) = &survivors.terminating {
+            self.suspect(&format!("{name} is still being deleted"))?;
+        }
+        for owner in candidates.iter().filter(|candidate| candidate.fate == Fate::Returns) {
+            if let Some(name) = survivors.dependents.get(&owner.object.uid) {
+                self.suspect(&format!(
+                    "the garbage collector has yet to delete {name}, whose owner is gone"
+                ))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn suspect(&self, sign: &str) -> Result<()> {
+        if !self.ignores_running_deletion {
+            bail!(
+                "{sign}, so nothing was written; wait until the deletion has ended, or add --ignore-running-deletion"
+            );
+        }
+        Ok(())
+    }
+
+    /// Two Services with one address would get each other's connections.
+    fn check_addresses(&self, candidates: &mut [Candidate]) -> Result<()> {
+        let is_service =
+            |candidate: &Candidate| matches!(candidate.object.spec, Spec::Service { .. });
+        if !candidates.iter().any(is_service) {
+            return Ok(());
+        }
+        let mut holders = BTreeMap::new();
+        let mut services =
+            self.now.cursor(&KeyRange::prefix(&self.registry.key("services/specs/")));
+        while let Some(pair) = services.next()? {
+            if let Some(Object { spec: Spec::Service { allocations, .. }, .. }) =
+                Object::parse(&pair.value)
+            {
+                holders.extend(allocations.into_iter().map(|held| (held, pair.key.to_vec())));
+            }
+        }
+        for candidate in candidates.iter_mut().filter(|candidate| candidate.is_written()) {
+            let Spec::Service { allocations, .. } = &candidate.object.spec else { continue };
+            let mut held = allocations.iter().filter_map(|wanted| holders.get_key_value(wanted));
+            if let Some((what, holder)) = held.find(|(_, holder)| **holder != candidate.key) {
+                let holder = self.describe(holder, "Service");
+                candidate.leave_out(Fate::AddressTaken, format!("{holder} has its {what}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// A claim without its volume would be `Lost`, and keep a StatefulSet from getting a new one.
+    fn check_volumes(&self, candidates: &mut [Candidate]) -> Result<()> {
+        let mut returning = BTreeSet::new();
+        for candidate in candidates.iter_mut().filter(|candidate| candidate.fate == Fate::Returns) {
+            match &candidate.object.spec {
+                Spec::Volume { is_deleted_with_claim: true, claim_uid }
+                    if !claim_uid.is_empty() =>
+                {
+                    candidate
+                        .leave_out(Fate::VolumeGone, "its storage is deleted with it".to_owned());
+                }
+                _ => drop(returning.insert(candidate.key.clone())),
+            }
+        }
+        for candidate in candidates.iter_mut().filter(|candidate| candidate.fate == Fate::Returns) {
+            let Spec::Claim { volume } = &candidate.object.spec else { continue };
+            let key = self.registry.key(&format!("persistentvolumes/{volume}"));
+            if volume.is_empty() || returning.contains(&key[..]) {
+                continue;
+            }
+            let cause = match self.now.get(&key)?.and_then(|pair| Object::parse(&pair.value)) {
+                None => "was deleted",
+                Some(found) if found.is_terminating => "is being deleted",
+                Some(Object { spec: Spec::Volume { claim_uid, .. }, .. })
+                    if !claim_uid.is_empty() && claim_uid != candidate.object.uid =>
+                {
+                    "belongs to another claim"
+                }
+                Some(Object { spec: Spec::Volume { is_deleted_with_claim: true, .. }, .. }) => {
+                    "is about to be deleted, unless you set its reclaim policy to Retain"
+                }
+                Some(_) => continue,
+            };
+            candidate.leave_out(Fate::VolumeGone, format!("the volume {volume} {cause}"));
+        }
+        Ok(())
+    }
+
+    fn check_containers(&self, candidates: &mut [Candidate]) -> Result<()> {
+        let returning = candidates.iter().filter(|candidate| candidate.fate == Fate::Returns);
+        let returning: BTreeSet<Bytes> = returning.map(|candidate| candidate.key.clone()).collect();
+        let mut is_gone = BTreeMap::new();
+        for candidate in candidates.iter_mut().filter(|candidate| candidate.is_written()) {
+            let Some(place) = self.registry.place(&candidate.key) else { continue };
+            for key in self.registry.containers_of(&place) {
+                if !is_gone.contains_key(&key) {
+                    let found = !returning.contains(&key[..]) && self.is_container_gone(&key)?;
+                    is_gone.insert(key.clone(), found);
+                }
+                if is_gone[&key] {
+                    candidate.leave_out(Fate::ContainerGone, self.describe(&key, ""));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// An aggregated API has a group in its keys too, and never had a definition.
+    fn is_container_gone(&self, key: &[u8]) -> Result<bool> {
+        let then = self.then.get(key)?;
+        let Some(now) = self.now.get(key)? else {
+            return Ok(then.is_some());
+        };
+        let object = Object::parse(&now.value).unwrap_or_default();
+        let name = self.describe(key, &object.kind);
+        if object.is_terminating {
+            return Err(still_running(&name));
+        }
+        let is_updated = then.is_some_and(|then| {
+            then.create_revision == now.create_revision && then.mod_revision != now.mod_revision
+        });
+        if object.is_opaque() && is_updated {
+            self.suspect(&format!(
+                "{name} is encrypted and has changed, so it may be in deletion"
+            ))?;
+        }
+        Ok(false)
+    }
+
+    /// The garbage collector would delete an object at once if all its owners are gone.
+    fn check_owners(&self, candidates: &mut [Candidate], owners: &mut Owners) -> Result<()> {
+        let written = candidates.iter().filter(|candidate| candidate.is_written());
+        let written: BTreeSet<String> =
+            written.map(|candidate| candidate.object.uid.clone()).collect();
+        for candidate in candidates.iter_mut().filter(|candidate| candidate.is_written()) {
+            let Some(place) = self.registry.place(&candidate.key) else { continue };
+            let mut are_all_gone = true;
+            for owner in &candidate.object.owners {
+                are_all_gone &=
+                    !written.contains(&owner.uid) && owners.is_gone(self, &place, owner)?;
+            }
+            if let Some(owner) = candidate.object.owners.first().filter(|_| are_all_gone) {
+                candidate.leave_out(Fate::OwnerGone, format!("{} {}", owner.kind, owner.name));
+            }
+        }
+        Ok(())
+    }
+
+    fn describe(&self, key: &[u8], kind: &str) -> String {
+        self.registry.place(key).map_or_else(|| readable::escape(key), |place| place.describe(kind))
+    }
+}
+
+/// Finds the owners that the plan does not write.
+#[derive(Default)]
+struct Owners {
+    /// A key of each type.
+    types: Option<Vec<Bytes>>,
+    /// By UID.
+    is_gone: BTreeMap<String, bool>,
+}
+
+impl Owners {
+    fn is_gone(
+        &mut self,
+        checks: &Checks<'_>,
+        dependent: &Place<'_>,
+        owner: &Owner,
+    ) -> Result<bool> {
+        if let Some(is_gone) = self.is_gone.get(&owner.uid) {
+            return Ok(*is_gone);
+        }
+        let mut is_gone = false;
+        if let Some(key) = self.key_of(checks, dependent, owner)? {
+            let now = checks.now.get(&key)?.and_then(|pair| Object::parse(&pair.value));
+            let now = now.filter(|now| now.is_opaque() || now.uid == owner.uid);
+            if now.as_ref().is_some_and(|now| now.is_terminating) {
+                return Err(still_running(&checks.describe(&key, &owner.kind)));
+            }
+            is_gone = now.is_none();
+        }
+        self.is_gone.insert(owner.uid.clone(), is_gone);
+        Ok(is_gone)
+    }
+
+    /// A reference has the kind, and a key the plural. So this tries the similar types, and the UID
+    /// decides. `None` if the owner is in another store, or is encrypted.
+    fn key_of(
+        &mut self,
+        checks: &Checks<'_>,
+        dependent: &Place<'_>,
+        owner: &Owner,
+    ) -> Result<Option<Vec<u8>>> {
+        let types = match &mut self.types {
+            Some(types) => types,
+            empty => empty.insert(checks.registry.first_keys(checks.then)?),
+        };
+        let mut stem = owner.kind.to_lowercase();
+        stem.pop();
+        let places = types.iter().filter_map(|key| checks.registry.place(key));
+        for place in places.filter(|place| place.resource.starts_with(&stem)) {
+            let namespace = place.namespace.and(dependent.namespace).map(|name| format!("{name}/"));
+            let path = namespace.unwrap_or_default() + &owner.name;
+            let key = [place.folder, path.as_bytes()].concat();
+            let then = checks.then.get(&key)?.and_then(|pair| Object::parse(&pair.value));
+            if then.is_some_and(|then| then.uid == owner.uid) {
+                return Ok(Some(key));
+            }
+        }
+        Ok(None)
+    }
+}

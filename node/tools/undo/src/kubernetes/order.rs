@@ -1,0 +1,120 @@
+//! The order in which objects return. Controllers act on each write at once.
+//!
+//! - An owner and its dependents share a transaction, so that its controller creates no new ones.
+//! - The garbage collector caches that an owner is gone, and does not check that again. If it sees an
+//!   object before that object's owner, it examines the owner, and deletes it if the cache has the
+//!   owner's owner. So each level from the third on waits until it has seen the level above.
+//! - Custom objects wait until the API server serves their type.
+//! - A Namespace comes last. Until then nothing can be created in it, so no controller can take the
+//!   name of an object that has yet to return.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::checks::Candidate;
+use super::registry::Registry;
+
+/// The time in which controllers see a write.
+pub(crate) const WATCH_DELAY: Duration = Duration::from_secs(1);
+
+/// The garbage collector looks for new types every 30 seconds, and then has to list them.
+const DISCOVERY_DELAY: Duration = Duration::from_secs(40);
+
+/// References may form a cycle, in which any order is as good as another.
+const LEVELS_MAX: usize = 16;
+
+/// These come first, in this order. The token of a missing ServiceAccount is deleted, and operators
+/// replace a missing Secret or claim by a new, empty one.
+const FIRST_TYPES: [&str; 6] = [
+    "serviceaccounts",
+    "secrets",
+    "configmaps",
+    "persistentvolumes",
+    "persistentvolumeclaims",
+    "services",
+];
+
+/// Objects that are written without a pause between them.
+#[derive(Debug, Default)]
+pub(crate) struct Stage {
+    /// Before the first one.
+    pub(crate) pause: Duration,
+    /// Each is an owner and then its dependents, as indexes of candidates.
+    pub(crate) families: Vec<Vec<usize>>,
+}
+
+/// What an object waits for.
+#[derive(Default)]
+struct Needs {
+    /// Its only owner, if they can be written together.
+    head: Option<usize>,
+    /// The objects that must be in an earlier stage, each with the pause after that.
+    earlier: Vec<(usize, Duration)>,
+}
+
+/// Orders the candidates, all of which are written.
+pub(crate) fn stages(registry: &Registry, candidates: &[Candidate]) -> Vec<Stage> {
+    let needs = needs(registry, candidates);
+    let mut levels = vec![0; candidates.len()];
+    for _ in 0..LEVELS_MAX {
+        for (index, need) in needs.iter().enumerate() {
+            let after = need.earlier.iter().map(|(other, _)| levels[*other] + 1);
+            let level = after.chain(need.head.map(|head| levels[head])).max().unwrap_or(0);
+            levels[index] = level.min(LEVELS_MAX);
+        }
+    }
+    let last_level = levels.iter().copied().max().unwrap_or(0);
+    let earlier = needs.iter().flat_map(|need| &need.earlier).map(|(other, _)| *other);
+    let needed: BTreeSet<usize> =
+        needs.iter().filter_map(|need| need.head).chain(earlier).collect();
+
+    let mut stages: Vec<Stage> = (0..=last_level).map(|_| Stage::default()).collect();
+    let mut families: BTreeMap<(usize, usize, usize), Vec<usize>> = BTreeMap::new();
+    for (index, need) in needs.iter().enumerate() {
+        let mut level = levels[index];
+        let head = need.head.filter(|head| levels[*head] == level).unwrap_or(index);
+        let place = registry.place(&candidates[head].key);
+        let is = |resource: &str| place.is_some_and(|place| place.is(resource));
+        let mut rank = FIRST_TYPES.into_iter().position(is).unwrap_or(FIRST_TYPES.len());
+        // A Namespace that owns objects cannot wait for them.
+        if is("namespaces") && head == index && !needed.contains(&index) {
+            (level, rank) = (last_level, usize::MAX);
+        }
+        for (other, pause) in &need.earlier {
+            let next = &mut stages[last_level.min(levels[*other] + 1)];
+            next.pause = next.pause.max(*pause);
+        }
+        let family = families.entry((level, rank, head)).or_default();
+        family.insert(if head == index { 0 } else { family.len() }, index);
+    }
+    for ((level, ..), family) in families {
+        stages[level].families.push(family);
+    }
+    stages
+}
+
+fn needs(registry: &Registry, candidates: &[Candidate]) -> Vec<Needs> {
+    let all = || candidates.iter().enumerate();
+    let by_key: BTreeMap<&[u8], usize> = all().map(|(index, one)| (&one.key[..], index)).collect();
+    let by_uid: BTreeMap<&str, usize> =
+        all().map(|(index, one)| (&*one.object.uid, index)).collect();
+    let definition = |candidate: &Candidate| {
+        let key = registry.definition_of(&registry.place(&candidate.key)?)?;
+        by_key.get(&key[..]).copied()
+    };
+    let of_one = |candidate: &Candidate| {
+        let mut needs = Needs::default();
+        needs.earlier.extend(definition(candidate).map(|index| (index, WATCH_DELAY)));
+        let owners = &candidate.object.owners;
+        for &index in owners.iter().filter_map(|owner| by_uid.get(&*owner.uid)) {
+            let owner = &candidates[index];
+            match (owner.object.owners.is_empty(), definition(owner)) {
+                (true, _) if owners.len() == 1 => needs.head = Some(index),
+                (false, Some(_)) => needs.earlier.push((index, DISCOVERY_DELAY)),
+                _ => needs.earlier.push((index, WATCH_DELAY)),
+            }
+        }
+        needs
+    };
+    candidates.iter().map(of_one).collect()
+}

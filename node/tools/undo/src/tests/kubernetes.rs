@@ -1,0 +1,211 @@
+//! Objects in JSON. `tests/kubetest` has those in protobuf, and real controllers.
+
+use serde_json::{Value, json};
+
+use super::model::Store;
+use super::{assert_has, list, plan, refusal, undo};
+
+const DEFINITION: &str = "apiextensions.k8s.io/customresourcedefinitions/widgets.example.com";
+
+/// The UID of an object is its name.
+fn create(store: &Store, path: &str, kind: &str, owners: &[(&str, &str)], spec: Value) -> i64 {
+    let owners: Vec<_> = owners
+        .iter()
+        .map(|(kind, name)| json!({"kind": kind, "name": name, "uid": name}))
+        .collect();
+    let metadata = json!({"uid": path.rsplit('/').next(), "ownerReferences": owners});
+    let object = json!({"apiVersion": "v1", "kind": kind, "metadata": metadata, "spec": spec});
+    store.put(&format!("/registry/{path}"), &object.to_string())
+}
+
+fn plain(store: &Store, path: &str, kind: &str) -> i64 {
+    create(store, path, kind, &[], Value::Null)
+}
+
+fn mark(store: &Store, path: &str) -> i64 {
+    let key = format!("/registry/{path}");
+    let mut object: Value = serde_json::from_slice(&store.values(0)[&key]).unwrap();
+    object["metadata"]["deletionTimestamp"] = "2027-01-01T00:00:00Z".into();
+    store.put(&key, &object.to_string())
+}
+
+fn delete(store: &Store, path: &str) -> i64 {
+    store.delete(&format!("/registry/{path}"))
+}
+
+/// As the namespace controller does it, without the last step.
+fn empty_namespace(store: &Store) {
+    mark(store, "namespaces/shop");
+    for key in store.pairs(0).keys().filter(|key| key.contains("/shop/")) {
+        store.delete(key);
+    }
+}
+
+#[test]
+fn a_namespace_returns_last_and_from_before_its_deletion() {
+    let store = Store::default();
+    plain(&store, "namespaces/shop", "Namespace");
+    plain(&store, "configmaps/shop-2/other", "ConfigMap");
+    plain(&store, "deployments/shop/web", "Deployment");
+    create(&store, "replicasets/shop/web-1", "ReplicaSet", &[("Deployment", "web")], Value::Null);
+    create(&store, "pods/shop/web-1-a", "Pod", &[("ReplicaSet", "web-1")], Value::Null);
+    create(&store, "configmaps/shop/leaf", "ConfigMap", &[("ReplicaSet", "web-1")], Value::Null);
+    plain(&store, "pods/shop/bare", "Pod");
+    plain(&store, "secrets/shop/token", "Secret");
+    let before = plain(&store, "serviceaccounts/shop/account", "ServiceAccount");
+    empty_namespace(&store);
+    let middle = format!("--namespace=shop --revision={}", before + 3);
+    assert_has(
+        &refusal(&store, &format!("{middle} --ignore-running-deletion")),
+        &["Namespace shop is still being deleted"],
+    );
+    assert_has(&list(&store, "--namespace=shop"), &["Namespace shop, still running"]);
+    delete(&store, "namespaces/shop");
+    delete(&store, "configmaps/shop-2/other");
+    assert_has(
+        &list(&store, "--namespace=shop"),
+        &[&format!("6 deleted Namespace shop --revision={before}")],
+    );
+
+    let text = plan(&store, &format!("--resource=secrets --revision={before}")).to_string();
+    assert_has(
+        &text,
+        &["undo that with its objects: 1 key (1 Secret) ! Secret shop/token (namespaces shop)"],
+    );
+    let text = plan(&store, &middle).to_string();
+    assert_has(
+        &text,
+        &[&format!("from revision {before}"), "+ Deployment shop/web", "! Pod shop/bare"],
+    );
+    let text = undo(&store, &middle).text("undo");
+    assert!(text.ends_with("To undo this:\n  kubectl delete namespaces shop\n"), "{text}");
+    assert_eq!(*store.log.borrow(), ["account token web web-1", "1s", "leaf shop", "1s"]);
+    let mut expected = store.values(before);
+    expected.retain(|key, _| !key.contains("pods") && !key.contains("shop-2"));
+    assert_eq!(store.values(0), expected);
+    assert_has(
+        &refusal(&store, &format!("--namespace=shop --revert={}", store.revision())),
+        &["kubectl delete"],
+    );
+}
+
+#[test]
+fn custom_objects_wait_for_their_definition_and_for_the_garbage_collector() {
+    let store = Store::default();
+    plain(&store, DEFINITION, "CustomResourceDefinition");
+    plain(&store, "example.com/widgets/top", "Widget");
+    create(&store, "example.com/widgets/middle", "Widget", &[("Widget", "top")], Value::Null);
+    let before =
+        create(&store, "example.com/widgets/low", "Widget", &[("Widget", "middle")], Value::Null);
+    store.delete_prefix("/registry/");
+    undo(&store, &format!("--resource=widgets.example.com --revision={before}"));
+    assert_eq!(
+        *store.log.borrow(),
+        ["widgets.example.com", "1s", "top middle", "40s", "low", "1s"]
+    );
+}
+
+#[test]
+fn an_object_returns_only_when_its_deletion_has_ended_and_with_its_owner() {
+    let store = Store::default();
+    plain(&store, "deployments/shop/web", "Deployment");
+    let before = create(
+        &store,
+        "replicasets/shop/web-1",
+        "ReplicaSet",
+        &[("Deployment", "web")],
+        Value::Null,
+    );
+    let marked = mark(&store, "deployments/shop/web");
+    let all = format!("--prefix=/registry/ --revision={before}");
+    assert_has(&refusal(&store, &all), &["Deployment shop/web is still being deleted"]);
+    delete(&store, "deployments/shop/web");
+    assert_has(&refusal(&store, &all), &["has yet to delete ReplicaSet shop/web-1"]);
+    assert_eq!(plan(&store, &format!("{all} --ignore-running-deletion")).writes(), 1);
+    delete(&store, "replicasets/shop/web-1");
+    let text = plan(&store, &format!("--resource=replicasets --revision={before}")).to_string();
+    assert_has(&text, &["owner is gone", "! ReplicaSet shop/web-1 (Deployment web)"]);
+
+    let late = format!("--prefix=/registry/ --revision={marked}");
+    store.compacted.set(marked);
+    assert_has(
+        &plan(&store, &late).to_string(),
+        &["oldest available revision: 1 key", "owner is gone"],
+    );
+    store.compacted.set(0);
+    undo(&store, &late);
+    assert_eq!(store.values(0), store.values(before));
+}
+
+#[test]
+fn addresses_and_volumes_that_are_gone_do_not_return() {
+    let store = Store::default();
+    let service = |name: &str, ip: &str, port: u32| {
+        let spec = json!({"clusterIPs": [ip], "ports": [{"nodePort": port}]});
+        create(&store, &format!("services/specs/{name}"), "Service", &[], spec)
+    };
+    plain(&store, "namespaces/shop", "Namespace");
+    for (name, policy) in [("deleted", "Delete"), ("doomed", "Delete"), ("kept", "Retain")] {
+        let spec = json!({"claimRef": {"uid": name}, "persistentVolumeReclaimPolicy": policy});
+        create(&store, &format!("persistentvolumes/pv-{name}"), "PersistentVolume", &[], spec);
+        let spec = json!({"volumeName": format!("pv-{name}")});
+        create(
+            &store,
+            &format!("persistentvolumeclaims/shop/{name}"),
+            "PersistentVolumeClaim",
+            &[],
+            spec,
+        );
+    }
+    service("shop/ip", "10.0.0.1", 0);
+    service("shop/port", "10.0.0.2", 30_000);
+    let before = service("shop/headless", "None", 0);
+    empty_namespace(&store);
+    delete(&store, "namespaces/shop");
+    delete(&store, "persistentvolumes/pv-deleted");
+    service("new/a", "10.0.0.1", 30_000);
+    service("new/b", "None", 0);
+    assert_has(
+        &plan(&store, &format!("--namespace=shop --revision={before}")).to_string(),
+        &[
+            "will return: 3 keys",
+            "+ PersistentVolumeClaim shop/kept + Service shop/headless",
+            "! Service shop/ip (Service new/a has its address 10.0.0.1)",
+            "! Service shop/port (Service new/a has its node port 30000)",
+            "(the volume pv-deleted was deleted)",
+            "(the volume pv-doomed is about to be deleted",
+        ],
+    );
+}
+
+#[test]
+fn an_encrypted_namespace_is_found_and_returns() {
+    let store = Store::default();
+    let put = |path: &str, text: &str| {
+        store.put(&format!("/registry/{path}"), &format!("k8s:enc:aescbc:v1:key:{text}"))
+    };
+    put("namespaces/shop", "new");
+    put("namespaces/shop", "with a label");
+    let before = put("secrets/shop/a", "a");
+    put("namespaces/shop", "marked");
+    put("secrets/shop/a", "marked");
+    delete(&store, "secrets/shop/a");
+    let line = format!("--namespace=shop --revision={before}");
+    assert_has(&refusal(&store, &line), &["is encrypted and has changed"]);
+    delete(&store, "namespaces/shop");
+    assert_has(
+        &list(&store, "--namespace=shop"),
+        &[&format!("2 deleted namespaces shop --revision={before}")],
+    );
+    undo(&store, &line);
+    assert_eq!(store.values(0), store.values(before));
+}
+
+#[test]
+fn the_keys_of_another_application_under_that_prefix_are_ordinary() {
+    let store = Store::default();
+    let before = store.put("/registry/pods/eu/7", r#"{"address": "10.0.0.7"}"#);
+    store.delete_prefix("/");
+    undo(&store, &format!("--prefix=/registry/ --revision={before}"));
+    assert_eq!(store.values(0), store.values(before));
+}
