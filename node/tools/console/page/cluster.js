@@ -23,7 +23,7 @@ const REPORT_AGE_MAX_MS = 8000;
 let answeredAt;
 let isConnected = true;
 
-poll("verdict", { inputs: () => true, load, draw, pauseMs: () => 400, ageMaxMs: ANSWER_MS + 2000, outdated });
+poll("verdict", { inputs: () => true, load, draw, pauseMs: 400, ageMaxMs: ANSWER_MS + 2000, outdated });
 
 async function load(_, signal) {
   const seen = await get("cluster", {}, AbortSignal.any([signal, AbortSignal.timeout(ANSWER_MS)]));

@@ -6,8 +6,10 @@ import { number, plural } from "./text.js";
 
 const CHANGES_SHOWN = 50;
 
-// etcd counts keys one by one, so a listing pauses this many times as long as it has taken.
-const PAUSE_FACTOR = 10;
+// etcd counts keys one by one. A slower listing is repeated only after a change, and after a pause of
+// so many times its duration.
+const SLOW_MS = 100;
+const PAUSE_FACTOR = 20;
 
 function onSubmit(id, changes) {
   byId(id).onsubmit = (event) => {
@@ -34,12 +36,19 @@ fillForms();
 poll("folder", {
   inputs: ({ view, prefix = "", from, at }) => view === "keys" && { prefix, from, at },
   async load(inputs, signal, memory) {
-    const page = await get("keys", inputs, signal);
-    if (!memory.hasLoaded) byId("entries").scrollTop = 0;
-    memory.hasLoaded = true;
-    return { ...page, ...inputs };
+    if (memory.page?.took_ms > SLOW_MS) {
+      if (!memory.hasChanged) {
+        const { revision, changes, skipped, store } = await get("changes", { prefix: inputs.prefix, after: memory.after }, signal);
+        Object.assign(memory, { after: revision, hasChanged: skipped || changes.length > 0 });
+        if (!memory.hasChanged) return { ...memory.page, store };
+      }
+      if (Date.now() < memory.listedAt + PAUSE_FACTOR * memory.page.took_ms) return;
+    }
+    const page = { ...(await get("keys", inputs, signal)), ...inputs };
+    if (!memory.page) byId("entries").scrollTop = 0;
+    Object.assign(memory, { page, after: page.store.revision, hasChanged: false, listedAt: Date.now() });
+    return page;
   },
-  pauseMs: (page) => Math.max(2000, PAUSE_FACTOR * page.took_ms),
   draw(page) {
     show("summary", page && summary(page));
     show("entries", page?.entries.map((entry) => row(entry, page)));
@@ -74,7 +83,7 @@ poll("changes", {
     memory.isCut ||= all.length > CHANGES_SHOWN;
     return { ...Object.assign(memory, { after: revision, rows: all.slice(0, CHANGES_SHOWN) }), store };
   },
-  pauseMs: () => 1000,
+  pauseMs: 1000,
   draw(seen) {
     const change = ({ gap, key, deleted, revision }) => (gap
       ? html("div", { "data-key": gap }, note("Some changes are not listed here."))

@@ -16,7 +16,7 @@ let opened;
 poll("value", {
   inputs: ({ view, key, revision, base, format, whole, until, depth }) => view === "keys" && { key, revision, base, format, whole, until, depth },
   load,
-  pauseMs: () => 1000,
+  pauseMs: 1000,
   draw,
 });
 

@@ -25,7 +25,7 @@ let [points, members, events, quota] = [[], [], [], 0];
 poll("plots", {
   inputs: ({ view, range }) => view !== "keys" && { all: range === "all" },
   load: (inputs, signal) => get("plots", inputs, signal),
-  pauseMs: () => 1000,
+  pauseMs: 1000,
   draw(loaded) {
     points = loaded ?? [];
     show("range", choices("range", { "5 minutes": "", "since the start": "all" }));

@@ -34,14 +34,14 @@ const parts = [];
 // Keeps the element `id` up to date; the element `id-status` shows why it is not.
 //
 //   inputs(place)  what the part depends on, or a false value while it is not shown
-//   load(inputs, signal, memory)  returns the data; `memory` lasts as long as the inputs
+//   load(inputs, signal, memory)  returns the data, or nothing to let the old data age; `memory` lasts as long as the inputs
 //   draw(data)     shows it, also after each change of the address, on which links depend;
 //                  draw(null) empties the part
-//   pauseMs(data)  the time until the next load
+//   pauseMs        the time until the next load
 //   ageMaxMs       older data is marked, whatever the reason is
 //   outdated(error)  if given, is called in place of dimming the part
 export function poll(id, options) {
-  parts.push({ id, ageMaxMs: 8000, pauseMs: () => 2000, running: new AbortController(), data: null, ...options });
+  parts.push({ id, ageMaxMs: 8000, pauseMs: 2000, running: new AbortController(), data: null, ...options });
 }
 
 // Follows the address.
@@ -70,8 +70,8 @@ async function restart(part) {
     const began = Date.now();
     try {
       const data = await part.load(part.current, signal, part.memory);
-      Object.assign(part, { data, loadedAt: began, error: null });
-      part.draw(data);
+      part.error = null;
+      if (data) Object.assign(part, { data, loadedAt: began }).draw(data);
     } catch (error) {
       if (signal.aborted) return;
       if (!(error instanceof Rejection || error instanceof Silence)) reportError(error);
@@ -79,7 +79,7 @@ async function restart(part) {
       if (!part.data) part.draw(null);
     }
     mark(part);
-    await new Promise((resolve) => setTimeout(resolve, part.error ? 1000 : part.pauseMs(part.data)));
+    await new Promise((resolve) => setTimeout(resolve, part.error ? 1000 : part.pauseMs));
   }
 }
 

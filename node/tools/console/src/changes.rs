@@ -9,7 +9,8 @@ use api::mvccpb::event::EventType;
 use readable::escape;
 use serde_json::{Value, json};
 
-use crate::store::{Keys, Store, reached};
+use crate::replay::{Step, TooLarge, Wanted, replay};
+use crate::store::{Keys, Store};
 
 /// Of more changes, the latest are returned.
 const CHANGES_MAX: usize = 50;
@@ -18,7 +19,7 @@ const CHANGES_MAX: usize = 50;
 const REVISIONS_MAX: i64 = 1000;
 
 /// Events have their values. After so many bytes, or this time, the remaining changes are skipped.
-const BYTES_MAX: usize = 1 << 20;
+const BYTES_MAX: usize = 2 << 20;
 const TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The changes after a revision, the newest first, and the revision after which the next call continues.
@@ -31,19 +32,26 @@ pub(crate) async fn since(store: &Store, prefix: &[u8], after: i64) -> Result<Va
     let mut until = after;
     let mut bytes = 0;
     let keys = Keys::Prefix(prefix.to_vec());
-    let replay = store.replay(&keys, after, &[], |response| {
-        is_skipped |= response.canceled;
-        until = until.max(reached(response).unwrap_or(until));
-        for event in &response.events {
-            let Some(pair) = &event.kv else { continue };
-            bytes += pair.key.len() + pair.value.len();
-            latest.push_front((pair.clone(), event.r#type() == EventType::Delete));
-            is_skipped |= latest.len() > CHANGES_MAX;
-            latest.truncate(CHANGES_MAX);
+    let wanted = Wanted { keys: &keys, after, filters: &[], response_bytes_max: 2 * BYTES_MAX };
+    let events = replay(store, wanted, |step| {
+        match step {
+            Step::Compacted(_) => is_skipped = true,
+            Step::Reached(revision) => until = until.max(revision),
+            Step::Event(event) => {
+                let is_deleted = event.r#type() == EventType::Delete;
+                let pair = event.kv.unwrap_or_default();
+                bytes += pair.key.len() + pair.value.len();
+                latest.push_front((pair, is_deleted));
+                is_skipped |= latest.len() > CHANGES_MAX;
+                latest.truncate(CHANGES_MAX);
+            }
         }
         if bytes < BYTES_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
-    tokio::time::timeout(TIME_MAX, replay).await.unwrap_or(Ok(()))?;
+    match tokio::time::timeout(TIME_MAX, events).await {
+        Ok(Err(error)) if !error.is::<TooLarge>() => return Err(error),
+        _ => {}
+    }
     let newest = latest.front().map_or(until, |(pair, _)| pair.mod_revision);
     let end = store.revision.max(until).max(newest);
     let changes = latest.iter().map(|(pair, is_deleted)| {

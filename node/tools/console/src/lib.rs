@@ -4,7 +4,7 @@
 //!   browser ─▶ server ─ guard ┬ the files in `page/`
 //!                             ├ cluster: `explain` and metrics, sampled every second ──┐
 //!                             ├ space: the usage of `top` ─────────────────────────────┼─▶ members
-//!                             └ folder, changes, search, key ─▶ store: ranges, watches ┘
+//!                             └ folder, changes, search, key ─▶ store, replay ─────────┘
 //! ```
 //!
 //! `deletions`, `value`, `fields`, `difference` and `undo` have no I/O.
@@ -22,6 +22,7 @@ mod folder;
 mod guard;
 mod history;
 mod key;
+mod replay;
 mod search;
 mod server;
 mod space;
@@ -78,7 +79,7 @@ pub fn main(arguments: &[String]) -> Result<()> {
     let session = Session::new(flags.connect.resolve(&variables, top::DEFAULTS)?);
     let endpoints = &session.target.endpoints;
     // A person who runs the console in a Pod's shell does not set this flag.
-    let undo = Undo::with_plugin(&flags.connect, endpoints).filter(|_| flags.until_end_of_input);
+    let undo = Undo::with_plugin(endpoints).filter(|_| flags.until_end_of_input);
     let undo = undo.unwrap_or_else(|| Undo::new(&flags.connect, endpoints));
     if flags.until_end_of_input {
         std::thread::spawn(|| {

@@ -18,7 +18,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use crate::deletions::{Burst, Deletions, bursts};
-use crate::store::{Compacted, Keys, Store, reached};
+use crate::replay::{Step, TooLarge, Wanted, replay};
+use crate::store::{Compacted, Keys, Store};
 use crate::undo::Undo;
 
 /// The revisions that are searched until the user asks for more.
@@ -33,6 +34,10 @@ const WAIT: Duration = Duration::from_secs(1);
 /// A watch that takes longer fails. The next one waits this many times as long as it has taken.
 const WATCH_TIME_MAX: Duration = Duration::from_secs(60);
 const PAUSE_FACTOR: u32 = 5;
+
+/// About a million deletions in one response of etcd. A larger one fails, and is asked for rarely.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+const TOO_LARGE_PAUSE: Duration = Duration::from_secs(600);
 
 /// Of more bursts, the latest are returned.
 const BURSTS_MAX: usize = 30;
@@ -189,22 +194,29 @@ impl Search {
 async fn catch_up(store: Store, keys: Keys, state: Arc<Mutex<State>>) {
     let began = Instant::now();
     let after = state.lock().deletions.until;
-    let replay = store.replay(&keys, after, &[FilterType::Noput], |response| {
+    let filters = &[FilterType::Noput];
+    let wanted = Wanted { keys: &keys, after, filters, response_bytes_max: RESPONSE_BYTES_MAX };
+    let events = replay(&store, wanted, |step| {
         let State { deletions, updated, .. } = &mut *state.lock();
         *updated = Instant::now();
-        if response.canceled {
-            *deletions = Deletions::starting_after(response.compact_revision);
-            deletions.is_compacted = true;
+        match step {
+            Step::Compacted(revision) => {
+                *deletions = Deletions::starting_after(revision);
+                deletions.is_compacted = true;
+            }
+            Step::Reached(revision) => deletions.until = deletions.until.max(revision),
+            Step::Event(event) => {
+                let pair = event.kv.unwrap_or_default();
+                deletions.add(&pair.key, pair.mod_revision);
+            }
         }
-        for pair in response.events.iter().filter_map(|event| event.kv.as_ref()) {
-            deletions.add(&pair.key, pair.mod_revision);
-        }
-        deletions.until = deletions.until.max(reached(response).unwrap_or_default());
         ControlFlow::Continue(())
     });
     let late = |_| Err(anyhow!("the member has not sent its history within {WATCH_TIME_MAX:?}"));
-    let error = timeout(WATCH_TIME_MAX, replay).await.unwrap_or_else(late).err();
-    let next = Instant::now() + WAIT + began.elapsed() * PAUSE_FACTOR;
+    let error = timeout(WATCH_TIME_MAX, events).await.unwrap_or_else(late).err();
+    let is_too_large = error.as_ref().is_some_and(|error| error.is::<TooLarge>());
+    let pause = if is_too_large { TOO_LARGE_PAUSE } else { WAIT + began.elapsed() * PAUSE_FACTOR };
+    let next = Instant::now() + pause;
     let mut state = state.lock();
     state.deletions.drop_unfinished();
     state.failure = error.map(|error| (format!("{error:#}"), next));

@@ -1,11 +1,9 @@
-//! The reads of one request of the page: ranges and past events, all from one member.
+//! The reads of one request of the page: all from one member.
 
-use std::ops::ControlFlow;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Result, anyhow};
 use api::etcdserverpb as pb;
-use api::etcdserverpb::watch_request::RequestUnion;
 use api::mvccpb::KeyValue;
 use connect::{Failure, Session};
 use futures::future::select_ok;
@@ -20,14 +18,11 @@ const QUORUM_TIME: Duration = Duration::from_millis(1500);
 /// After this time the next member gets that read too.
 const NEXT_MEMBER_AFTER: Duration = Duration::from_millis(150);
 
-/// A member ignores a progress request while the watcher catches up, so it is repeated.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
-
 /// A member, and its revision when the request began.
 #[derive(Clone)]
 pub(crate) struct Store {
     pub session: Session,
-    endpoint: String,
+    pub endpoint: String,
     pub revision: i64,
     /// The quorum has confirmed the revision. Otherwise the member may be cut off from newer ones.
     pub is_confirmed: bool,
@@ -108,68 +103,10 @@ impl Store {
         let request = pb::RangeRequest { key, revision, keys_only: true, ..Default::default() };
         Ok(self.range(request).await?.kvs.pop())
     }
-
-    /// Passes the responses of a watch to `receive`, from the revision after `after` until the watch
-    /// has reached [`Store::revision`] or `receive` breaks. The caller limits the time.
-    ///
-    /// If `after` is compacted, `receive` gets that response, and the watch continues from there.
-    pub(crate) async fn replay(
-        &self,
-        keys: &Keys,
-        mut after: i64,
-        filters: &[pb::watch_create_request::FilterType],
-        mut receive: impl FnMut(&pb::WatchResponse) -> ControlFlow<()>,
-    ) -> Result<()> {
-        let request = |union| pb::WatchRequest { request_union: Some(union) };
-        let (key, range_end) = keys.bounds();
-        'watch: while after < self.revision {
-            let mut connection = self.session.connect(&self.endpoint).await?;
-            let mut watch = connection.exchange("/etcdserverpb.Watch/Watch").await?;
-            watch.send(&request(RequestUnion::CreateRequest(pb::WatchCreateRequest {
-                key: key.clone().into(),
-                range_end: range_end.clone().into(),
-                start_revision: after + 1,
-                filters: filters.iter().map(|filter| *filter as i32).collect(),
-                // One revision can have any number of events.
-                fragment: true,
-                ..Default::default()
-            })))?;
-            loop {
-                let next = timeout(PROGRESS_INTERVAL, watch.next::<pb::WatchResponse>()).await;
-                let Ok(response) = next else {
-                    watch.send(&request(RequestUnion::ProgressRequest(Default::default())))?;
-                    continue;
-                };
-                let response = response?.context("the member has ended the watch")?;
-                if response.canceled && response.compact_revision <= after {
-                    let reason = readable::printable(&response.cancel_reason);
-                    bail!(with_remedy(anyhow!("the member has canceled the watch: {reason}")));
-                }
-                if receive(&response).is_break() || reached(&response) >= Some(self.revision) {
-                    break 'watch;
-                }
-                if response.canceled {
-                    after = response.compact_revision;
-                    continue 'watch;
-                }
-            }
-        }
-        Ok(())
-    }
 }
 
-/// The revision up to which a watch has sent all events, if this response shows it.
-pub(crate) fn reached(response: &pb::WatchResponse) -> Option<i64> {
-    if response.created || response.canceled || response.fragment {
-        return None;
-    }
-    match response.events.last() {
-        Some(event) => event.kv.as_ref().map(|pair| pair.mod_revision),
-        None => response.header.as_ref().map(|header| header.revision),
-    }
-}
-
-fn with_remedy(error: anyhow::Error) -> anyhow::Error {
+/// Replaces the error of a denial with one that has the next step.
+pub(crate) fn with_remedy(error: anyhow::Error) -> anyhow::Error {
     if error.to_string().contains("permission denied") {
         anyhow!("permission denied; enter a prefix that a role of the console's user may read")
     } else {

@@ -33,7 +33,7 @@ impl Undo {
 
     /// For a console that the kubectl plugin has started; `None` if no endpoint has the name of a Pod
     /// of the operator, `CLUSTER-N.CLUSTER-peers.NAMESPACE.svc`.
-    pub(crate) fn with_plugin(flags: &connect::Flags, endpoints: &[String]) -> Option<Undo> {
+    pub(crate) fn with_plugin(endpoints: &[String]) -> Option<Undo> {
         let (cluster, namespace) = endpoints.iter().find_map(|endpoint| {
             let mut labels = endpoint.trim_start_matches("https://").split(['.', ':']);
             let [pod, service, namespace, svc] = [(); 4].map(|()| labels.next());
@@ -41,9 +41,7 @@ impl Undo {
             (pod?.starts_with(cluster) && svc? == "svc").then_some((cluster, namespace?))
         })?;
         let [cluster, namespace] = [cluster, namespace].map(quote);
-        let mut words = vec![format!("kubectl quorate undo {cluster} -n {namespace}")];
-        words.extend(user(flags).map(|name| flag("login", name)));
-        Some(Undo(words))
+        Some(Undo(vec![format!("kubectl quorate undo {cluster} -n {namespace}")]))
     }
 
     /// The command that restores the keys as they were at a revision.
@@ -60,8 +58,8 @@ impl Undo {
         let Keys::One(key) = keys else { return None };
         let name = str::from_utf8(key.strip_prefix(b"/registry/namespaces/")?).ok()?;
         // For the plugin, `--namespace` is that of the cluster.
-        (self.0.first()? == PROGRAM)
-            .then(|| format!("{} {}", self.0.join(" "), flag("namespace", name)))
+        let kind = if self.0.first()? == PROGRAM { "namespace" } else { "of-namespace" };
+        Some(format!("{} {}", self.0.join(" "), flag(kind, name)))
     }
 }
 
@@ -111,11 +109,11 @@ mod tests {
             "quorate-backup undo --endpoints=https://q-0.q-peers.shop.svc:2379 \
              --cacert=/tls/ca.crt --user=root --name='/a b' --revision=7"
         );
-        let plugin = Undo::with_plugin(&flags, &endpoints).unwrap();
+        let plugin = Undo::with_plugin(&endpoints).unwrap();
         assert_eq!(
             plugin.command(&Keys::Prefix("/a".into()), 7, true),
-            "kubectl quorate undo q -n shop --login=root --prefix=/a --revision=7 --overwritten"
+            "kubectl quorate undo q -n shop --prefix=/a --revision=7 --overwritten"
         );
-        assert!(Undo::with_plugin(&flags, &["127.0.0.1:2379".to_owned()]).is_none());
+        assert!(Undo::with_plugin(&["127.0.0.1:2379".to_owned()]).is_none());
     }
 }
