@@ -87,7 +87,11 @@ pub(crate) fn load(program: &Command, arguments: &[OsString]) -> Result<(), clap
     };
     let flag = flags.get_one::<PathBuf>("config_file").cloned();
     let named = flag.or_else(|| variable(&format!("{PREFIX}CONFIG_FILE")).map(PathBuf::from));
-    let has_store = flags.contains_id("store") || variable(&format!("{PREFIX}STORE")).is_some();
+    // `idle` has no settings.
+    let Ok(has_flag) = flags.try_contains_id("store") else {
+        return Ok(());
+    };
+    let has_store = has_flag || variable(&format!("{PREFIX}STORE")).is_some();
     if named.is_none() && has_store {
         return check_variables();
     }

@@ -4,8 +4,10 @@
 //! - `registry`: the keys of objects.
 //! - `object`: the few fields of a value that matter.
 //! - `checks`: which objects cannot return, and whether a deletion is still running.
+//! - `backlog`: how long the garbage collector may still be busy with it.
 //! - `order`: the order in which controllers leave the others alone.
 
+pub(crate) mod backlog;
 pub(crate) mod checks;
 mod object;
 pub(crate) mod order;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use api::mvccpb::KeyValue;
@@ -10,9 +11,9 @@ use bytes::Bytes;
 use readable::{escape, size};
 
 use crate::history::{Cursor, History, View, contradicts};
-use crate::kubernetes::Object;
 use crate::kubernetes::checks::{Candidate, Checks, Survivors, before_deletion, still_running};
 use crate::kubernetes::order::{self, Stage};
+use crate::kubernetes::{Object, backlog};
 use crate::request::Request;
 use crate::revisions::Revisions;
 use crate::scope::Scope;
@@ -49,6 +50,8 @@ pub struct Plan {
     pub(crate) objects: Spool,
     pub(crate) candidates: Vec<Candidate>,
     pub(crate) stages: Vec<Stage>,
+    /// The time before the first stage.
+    pub(crate) backlog: Duration,
     /// The size of all changes.
     pub bytes: u64,
 }
@@ -105,6 +108,14 @@ impl Planner<'_> {
         let ignores_running_deletion = request.ignore_running_deletion;
         let checks = Checks { registry: &scope.registry, then, now, ignores_running_deletion };
         checks.run(&mut draft.plan.candidates, &draft.survivors)?;
+        if !ignores_running_deletion {
+            draft.plan.backlog = backlog::remaining(&checks, &draft.plan.candidates)?;
+        }
+        if let seconds @ 2.. = draft.plan.backlog.as_secs() {
+            draft.plan.summary.notes.insert(format!(
+                "The deletion is recent, and the garbage collector may still be busy with it, so the writes wait {seconds} s."
+            ));
+        }
         draft.finish(format!("The plan for {scope}, from revision {revision}:"))
     }
 
@@ -159,6 +170,7 @@ impl<'a> Draft<'a> {
             objects: Spool::new(planner.scratch_dir)?,
             candidates: Vec::new(),
             stages: Vec::new(),
+            backlog: Duration::ZERO,
             bytes: 0,
         };
         Ok(Self {
@@ -329,6 +341,7 @@ impl<'a> Draft<'a> {
             // A slice would keep its whole page in memory.
             key: Bytes::copy_from_slice(&then.key),
             object: self.object(&then).unwrap_or_default(),
+            created: then.create_revision,
             offset: self.plan.objects.push(&change)?,
             bytes: change.bytes(),
             fate,

@@ -123,11 +123,9 @@ impl Run<'_> {
             self.push(change)?;
             offset = next;
         }
+        self.pause(plan.backlog)?;
         for stage in &plan.stages {
-            self.flush()?;
-            if !stage.pause.is_zero() {
-                self.writer.pause(stage.pause)?;
-            }
+            self.pause(stage.pause)?;
             for family in &stage.families {
                 let members = || family.iter().map(|index| &plan.candidates[*index]);
                 self.make_room(family.len(), members().map(|member| member.bytes).sum())?;
@@ -137,6 +135,11 @@ impl Run<'_> {
             }
         }
         self.flush()
+    }
+
+    fn pause(&mut self, time: Duration) -> Result<()> {
+        self.flush()?;
+        if time.is_zero() { Ok(()) } else { self.writer.pause(time) }
     }
 
     /// Finds the objects that a controller has not accepted.

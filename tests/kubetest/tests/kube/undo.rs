@@ -185,8 +185,11 @@ impl World {
         let undo = |scope: &str| {
             let revision = self.flag_of_list(scope);
             let start = Instant::now();
-            let output = run(backup(&self.cluster, "undo").args([scope, &revision, "--yes"]));
+            let result =
+                backup(&self.cluster, "undo").args([scope, &revision, "--yes"]).output().unwrap();
+            let output = String::from_utf8([result.stdout, result.stderr].concat()).unwrap();
             println!("{output}");
+            assert!(result.status.success());
             assert_eq!(output.contains("and its archive"), compacts, "{output}");
             assert!(output.contains("To undo this:\n  kubectl delete "), "{output}");
             start.elapsed()

@@ -18,6 +18,8 @@ use crate::summary::Fate;
 pub(crate) struct Candidate {
     pub(crate) key: Bytes,
     pub(crate) object: Object,
+    /// The `create_revision` that it had.
+    pub(crate) created: i64,
     /// Of its change in the plan's file.
     pub(crate) offset: u64,
     pub(crate) bytes: usize,
@@ -291,10 +293,8 @@ impl Owners {
             Some(types) => types,
             empty => empty.insert(checks.registry.first_keys(checks.then)?),
         };
-        let mut stem = owner.kind.to_lowercase();
-        stem.pop();
         let places = types.iter().filter_map(|key| checks.registry.place(key));
-        for place in places.filter(|place| place.resource.starts_with(&stem)) {
+        for place in places.filter(|place| place.may_have_kind(&owner.kind)) {
             let namespace = place.namespace.and(dependent.namespace).map(|name| format!("{name}/"));
             let path = namespace.unwrap_or_default() + &owner.name;
             let key = [place.folder, path.as_bytes()].concat();

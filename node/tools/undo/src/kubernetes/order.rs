@@ -5,6 +5,8 @@
 //!   object before that object's owner, it examines the owner, and deletes it if the cache has the
 //!   owner's owner. So each level from the third on waits until it has seen the level above.
 //! - Custom objects wait until the API server serves their type.
+//! - An encrypted object may depend on any other, so it comes after them. Among each other they keep
+//!   the order of their creation, in which an owner is first.
 //! - A Namespace comes last. Until then nothing can be created in it, so no controller can take the
 //!   name of an object that has yet to return.
 
@@ -43,6 +45,18 @@ pub(crate) struct Stage {
     pub(crate) families: Vec<Vec<usize>>,
 }
 
+/// The order within a stage.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    /// By the place in [`FIRST_TYPES`].
+    First(usize),
+    Usual,
+    Encrypted {
+        created: i64,
+    },
+    Namespace,
+}
+
 /// What an object waits for.
 #[derive(Default)]
 struct Needs {
@@ -63,23 +77,44 @@ pub(crate) fn stages(registry: &Registry, candidates: &[Candidate]) -> Vec<Stage
             levels[index] = level.min(LEVELS_MAX);
         }
     }
-    let last_level = levels.iter().copied().max().unwrap_or(0);
     let earlier = needs.iter().flat_map(|need| &need.earlier).map(|(other, _)| *other);
     let needed: BTreeSet<usize> =
         needs.iter().filter_map(|need| need.head).chain(earlier).collect();
+    let is = |index: usize, resource: &str| {
+        registry.place(&candidates[index].key).is_some_and(|place| place.is(resource))
+    };
+    // An object that others wait for cannot wait for them.
+    let is_last_namespace = |index: usize| {
+        is(index, "namespaces") && needs[index].head.is_none() && !needed.contains(&index)
+    };
+    let is_late = |index: usize| candidates[index].object.is_opaque() && !needed.contains(&index);
+    // In a namespace that exists, an operator would use this pause to replace a Secret.
+    let pauses_before_late = (0..candidates.len()).any(is_last_namespace)
+        && (0..candidates.len()).any(is_late)
+        && candidates.iter().any(|candidate| !candidate.object.owners.is_empty());
+    let last_level = levels.iter().copied().max().unwrap_or(0) + usize::from(pauses_before_late);
 
     let mut stages: Vec<Stage> = (0..=last_level).map(|_| Stage::default()).collect();
-    let mut families: BTreeMap<(usize, usize, usize), Vec<usize>> = BTreeMap::new();
+    if pauses_before_late {
+        stages[last_level].pause = WATCH_DELAY;
+    }
+    let mut families: BTreeMap<(usize, Rank, usize), Vec<usize>> = BTreeMap::new();
     for (index, need) in needs.iter().enumerate() {
-        let mut level = levels[index];
+        let level = levels[index];
         let head = need.head.filter(|head| levels[*head] == level).unwrap_or(index);
-        let place = registry.place(&candidates[head].key);
-        let is = |resource: &str| place.is_some_and(|place| place.is(resource));
-        let mut rank = FIRST_TYPES.into_iter().position(is).unwrap_or(FIRST_TYPES.len());
-        // A Namespace that owns objects cannot wait for them.
-        if is("namespaces") && head == index && !needed.contains(&index) {
-            (level, rank) = (last_level, usize::MAX);
-        }
+        let (level, rank) = if is_last_namespace(index) {
+            (last_level, Rank::Namespace)
+        } else if is_late(index) {
+            (last_level, Rank::Encrypted { created: candidates[index].created })
+        } else {
+            (
+                level,
+                FIRST_TYPES
+                    .iter()
+                    .position(|resource| is(head, resource))
+                    .map_or(Rank::Usual, Rank::First),
+            )
+        };
         for (other, pause) in &need.earlier {
             let next = &mut stages[last_level.min(levels[*other] + 1)];
             next.pause = next.pause.max(*pause);
@@ -93,16 +128,21 @@ pub(crate) fn stages(registry: &Registry, candidates: &[Candidate]) -> Vec<Stage
     stages
 }
 
-fn needs(registry: &Registry, candidates: &[Candidate]) -> Vec<Needs> {
+fn needs<'a>(registry: &Registry, candidates: &'a [Candidate]) -> Vec<Needs> {
     let all = || candidates.iter().enumerate();
     let by_key: BTreeMap<&[u8], usize> = all().map(|(index, one)| (&one.key[..], index)).collect();
     let by_uid: BTreeMap<&str, usize> =
         all().map(|(index, one)| (&*one.object.uid, index)).collect();
+    // Their UIDs are unknown, so a reference to one is recognised by the name.
+    let name_of =
+        |(index, one): (usize, &'a Candidate)| Some((registry.place(&one.key)?.name, index));
+    let encrypted: BTreeSet<(&str, usize)> =
+        all().filter(|(_, one)| one.object.is_opaque()).filter_map(name_of).collect();
     let definition = |candidate: &Candidate| {
         let key = registry.definition_of(&registry.place(&candidate.key)?)?;
         by_key.get(&key[..]).copied()
     };
-    let of_one = |candidate: &Candidate| {
+    let of_one = |candidate: &'a Candidate| {
         let mut needs = Needs::default();
         needs.earlier.extend(definition(candidate).map(|index| (index, WATCH_DELAY)));
         let owners = &candidate.object.owners;
@@ -113,6 +153,20 @@ fn needs(registry: &Registry, candidates: &[Candidate]) -> Vec<Needs> {
                 (false, Some(_)) => needs.earlier.push((index, DISCOVERY_DELAY)),
                 _ => needs.earlier.push((index, WATCH_DELAY)),
             }
+        }
+        for owner in owners.iter().filter(|owner| !by_uid.contains_key(&*owner.uid)) {
+            let namesakes = encrypted.range((&*owner.name, 0)..=(&*owner.name, usize::MAX));
+            let is_owner = |index: &usize| {
+                registry
+                    .place(&candidates[*index].key)
+                    .is_some_and(|place| place.may_have_kind(&owner.kind))
+            };
+            needs.earlier.extend(
+                namesakes
+                    .map(|(_, index)| *index)
+                    .filter(is_owner)
+                    .map(|index| (index, WATCH_DELAY)),
+            );
         }
         needs
     };

@@ -133,6 +133,13 @@ impl Place<'_> {
         is_built_in && matches!(self.resource.strip_prefix(resource), Some("" | "s" | "es"))
     }
 
+    /// Whether the plural of this type is similar to a kind, as `policies` is to `Policy`.
+    pub(crate) fn may_have_kind(&self, kind: &str) -> bool {
+        let mut stem = kind.to_lowercase();
+        stem.pop();
+        self.resource.starts_with(&stem)
+    }
+
     /// The name of the type for kubectl.
     pub(crate) fn type_name(&self) -> String {
         if self.is_built_in() {

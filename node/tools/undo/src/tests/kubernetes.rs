@@ -209,3 +209,47 @@ fn the_keys_of_another_application_under_that_prefix_are_ordinary() {
     undo(&store, &format!("--prefix=/registry/ --revision={before}"));
     assert_eq!(store.values(0), store.values(before));
 }
+
+#[test]
+fn dependents_wait_until_the_garbage_collector_can_have_finished() {
+    let store = Store::default();
+    let renew = || plain(&store, "leases/kube-system/apiserver-a", "Lease");
+    renew();
+    plain(&store, "deployments/shop/web", "Deployment");
+    for number in 0..250 {
+        create(
+            &store,
+            &format!("secrets/shop/{number}"),
+            "Secret",
+            &[("Deployment", "web")],
+            Value::Null,
+        );
+    }
+    // The last good state is half a minute before the deletion.
+    let line = format!("--namespace=shop --revision={}", [(); 4].map(|()| renew())[0]);
+    delete(&store, "deployments/shop/web");
+    store.delete_prefix("/registry/secrets/");
+    for seconds in [25, 25, 15, 5, 0] {
+        assert_eq!(plan(&store, &line).backlog.as_secs(), seconds);
+        renew();
+    }
+}
+
+#[test]
+fn encrypted_objects_come_after_their_possible_owners_and_before_their_dependents() {
+    let store = Store::default();
+    plain(&store, "namespaces/shop", "Namespace");
+    plain(&store, "deployments/shop/web", "Deployment");
+    create(&store, "replicasets/shop/web-1", "ReplicaSet", &[("Deployment", "web")], Value::Null);
+    for name in ["older", "newer", "owner"] {
+        store.put(&format!("/registry/secrets/shop/{name}"), "k8s:enc:aescbc:v1:key:");
+    }
+    let before =
+        create(&store, "configmaps/shop/owned", "ConfigMap", &[("Secret", "owner")], Value::Null);
+    store.delete_prefix("/registry/");
+    undo(&store, &format!("--namespace=shop --revision={before}"));
+    assert_eq!(
+        *store.log.borrow(),
+        ["owner web web-1", "1s", "owned", "1s", "older newer shop", "1s"]
+    );
+}

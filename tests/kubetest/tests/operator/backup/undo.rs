@@ -22,7 +22,7 @@ fn the_plugin_undoes_a_compacted_deletion() {
     let _operator = Operator::start(world, &Options::of(namespace));
     let mut wanted = spec(1);
     wanted["tls"] = tls_of(&cluster, &json!({}));
-    wanted["options"] = json!({"audit": {}});
+    wanted["options"] = json!({"audit": {"maxSize": "10Mi"}});
     cluster.apply(&wanted);
     cluster.until_ready(1, STEP);
     let mut page = Page::open(world, namespace, "on-call/undo.md");
