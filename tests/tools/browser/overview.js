@@ -54,7 +54,10 @@ exports.tabPassesEveryLinkWhileTheTablesChange = async ({ page, open, sees, stor
   await sees("#load", "Writes");
   const focused = () => page.evaluateHandle(() => document.activeElement);
   for (const selector of ["#range a", "#treemap a", "#space a", "#load [data-key=Writes] a"]) {
-    while (!(await page.evaluate((wanted) => document.activeElement.matches(wanted), selector))) await page.keyboard.press("Tab");
+    for (let presses = 0; !(await page.evaluate((wanted) => document.activeElement.matches(wanted), selector)); presses++) {
+      assert.ok(presses < 100, `Tab does not reach ${selector}`);
+      await page.keyboard.press("Tab");
+    }
     const element = await focused();
     // The new writer overtakes the row that has the focus.
     const prefix = `/tab${selector.length}/`;

@@ -140,11 +140,12 @@ mod tests {
 
     #[test]
     fn two_fields_that_swap_their_values_are_both_changed() {
-        let text = |a, b| format!("type: A\nstatus: {a}\ntype: B\nstatus: {b}");
+        let text = |a, b| format!("type: A\nstatus: {a}\n---\ntype: B\nstatus: {b}");
         let expected = [
             " type: A",
             "-status: [True]",
             "+status: [False]",
+            " ---",
             " type: B",
             "-status: [False]",
             "+status: [True]",
