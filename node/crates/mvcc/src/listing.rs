@@ -3,6 +3,8 @@
 //! A record is an encoded `KeyValue`. Decoded, a million small pairs would take twice the memory of
 //! the response, in addition to it.
 
+use std::collections::BTreeMap;
+
 use backend::{Bucket, Near, View};
 use bytes::{BufMut, Bytes};
 use prost::encoding::bytes as field;
@@ -28,22 +30,37 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// Adds a record and returns it, unless it is missing. `view` is the same in each call.
-    pub(crate) fn add(&mut self, view: &View, at: Revision) -> Result<Option<Bytes>, Error> {
-        let settled = self.settled.get_or_insert_with(|| view.settled());
-        let key = at.to_bytes();
-        let mut near = self.places.last().copied().unwrap_or_default();
-        let mut record = settled.get_near(Bucket::Key, &key, &mut near)?;
-        if record.is_none() {
-            record = view.get(Bucket::Key, &key)?;
-            self.pending.extend(record.clone());
+    /// Finds these records, and passes each to `check`. Returns the first one that is missing, if any.
+    ///
+    /// They are read in the order of the file. In that of the keys, each would need a search from the
+    /// root, and a cold database a random read.
+    pub(crate) fn of(
+        view: &View,
+        records: Vec<Revision>,
+        mut check: impl FnMut(Revision, Bytes) -> Result<(), Error>,
+    ) -> Result<Result<Self, Revision>, Error> {
+        let settled = view.settled();
+        let mut order: Vec<(Revision, usize)> = records.iter().copied().zip(0..).collect();
+        order.sort_unstable();
+        let mut places = vec![Near::default(); records.len()];
+        let mut pending = BTreeMap::new();
+        let mut encoded_len = 0;
+        let mut near = Near::default();
+        for (at, position) in order {
+            let key = at.to_bytes();
+            let record = match settled.get_near(Bucket::Key, &key, &mut near)? {
+                Some(record) => record,
+                None => match view.get(Bucket::Key, &key)? {
+                    Some(record) => pending.entry(position).or_insert(record).clone(),
+                    None => return Ok(Err(at)),
+                },
+            };
+            places[position] = near;
+            encoded_len += field::encoded_len(KVS, &record);
+            check(at, record)?;
         }
-        if let Some(record) = &record {
-            self.records.push(at);
-            self.places.push(near);
-            self.encoded_len += field::encoded_len(KVS, record);
-        }
-        Ok(record)
+        let pending = pending.into_values().collect();
+        Ok(Ok(Self { settled: Some(settled), records, places, pending, encoded_len }))
     }
 
     pub fn count(&self) -> usize {

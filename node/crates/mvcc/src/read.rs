@@ -111,11 +111,19 @@ impl<'a> RangeOptions<'a> {
     }
 
     fn meter(&self, kv: &KeyValue) -> Result<(), Error> {
-        let bytes = size_of::<KeyValue>() + kv.key.len() + kv.value.len();
+        self.meter_bytes(size_of::<KeyValue>() + kv.key.len() + kv.value.len())
+    }
+
+    fn meter_bytes(&self, bytes: usize) -> Result<(), Error> {
         match self.meter {
             Some(meter) if !meter.count(bytes) => Err(Error::TooLarge),
             _ => Ok(()),
         }
+    }
+
+    /// The revision that is read, if this is the current one.
+    fn at(&self, current: i64) -> i64 {
+        if self.revision > 0 { self.revision } else { current }
     }
 
     fn limit(&self) -> usize {
@@ -325,8 +333,7 @@ impl Mvcc {
             let modified = found.located.modified;
             let record = || records.as_ref().map_or(Ok(None), |view| fetch(view, modified));
             let Some(kv) = found.pair(options, record)? else {
-                let at = if options.revision > 0 { options.revision } else { revision };
-                return self.check_missing_record(modified, at).map(|()| None);
+                return self.check_missing_record(modified, options.at(revision)).map(|()| None);
             };
             options.meter(&kv)?;
             kvs.push(kv);
@@ -338,20 +345,32 @@ impl Mvcc {
     /// revision.
     pub fn list(&self, options: &RangeOptions<'_>) -> Result<(Listing, i64), Error> {
         loop {
-            let mut listing = Listing::default();
-            let walked = self.walk(options, None, &mut |view, found| {
-                let modified = found.located.modified;
-                let Some(record) = listing.add(view, modified)? else {
-                    return Ok(false);
-                };
-                options.meter(&record::decode(modified, record)?)?;
-                Ok(true)
-            })?;
-            match walked {
-                Some((_, revision)) => return Ok((listing, revision)),
+            match self.try_list(options)? {
+                Some(found) => return Ok(found),
                 None if options.revision > 0 => return Err(Error::Compacted),
                 None => options.meter.iter().for_each(|meter| meter.begin_again()),
             }
+        }
+    }
+
+    fn try_list(&self, options: &RangeOptions<'_>) -> Result<Option<(Listing, i64)>, Error> {
+        let mut records = Vec::new();
+        let mut pinned = None;
+        let walked = self.walk(options, None, &mut |view, found| {
+            pinned.get_or_insert_with(|| view.clone());
+            records.push(found.located.modified);
+            options.meter_bytes(size_of::<KeyValue>()).map(|()| true)
+        })?;
+        let Some(((_, revision), view)) = walked.zip(pinned) else {
+            return Ok(walked.map(|(_, revision)| (Listing::default(), revision)));
+        };
+        let check = |at, record| {
+            let kv = record::decode(at, record)?;
+            options.meter_bytes(kv.key.len() + kv.value.len())
+        };
+        match Listing::of(&view, records, check)? {
+            Ok(listing) => Ok(Some((listing, revision))),
+            Err(missing) => self.check_missing_record(missing, options.at(revision)).map(|()| None),
         }
     }
 

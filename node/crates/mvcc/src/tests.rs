@@ -487,6 +487,34 @@ fn a_range_of_several_chunks_is_read_completely() {
 }
 
 #[test]
+fn the_first_pairs_of_a_long_sorted_range_are_those_of_the_whole_range() {
+    let mut store = Fixture::new();
+    let mut rng = Rng::new(88);
+    for _ in 0..9000 {
+        store.put(&format!("{:04}", rng.below(5000)), "x");
+    }
+    for (sort_target, sort_order) in (0..4).flat_map(|target| [(target, 1), (target, 2)]) {
+        for revision in [0, 6000] {
+            let read = |limit| {
+                let request = pb::RangeRequest {
+                    key: "\0".into(),
+                    range_end: "\0".into(),
+                    sort_target,
+                    sort_order,
+                    revision,
+                    limit,
+                    ..Default::default()
+                };
+                range_request(&*store.mvcc, &request).unwrap()
+            };
+            let mut expected = read(0);
+            expected.kvs.truncate(10);
+            assert_eq!(read(10), pb::RangeResponse { more: true, ..expected });
+        }
+    }
+}
+
+#[test]
 fn a_compaction_is_under_way_also_during_its_steps() {
     let mut store = Fixture::new();
     store.put("a", "old");

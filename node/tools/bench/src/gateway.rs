@@ -94,11 +94,16 @@ impl<B: FnMut(u64) -> Bytes> Client for JsonClient<'_, B> {
         self.sender.ready().await.map_err(broken)?;
         let response = self.sender.send_request(request).await.map_err(broken)?;
         let status = response.status();
-        let body = response.collect().await.map_err(broken)?.to_bytes();
+        let mut body = response.into_body();
         if status.is_success() {
-            let bytes = body.len() as u64;
+            // Keeping a response of a gigabyte would take longer than the member needs for it.
+            let mut bytes = 0;
+            while let Some(frame) = body.frame().await {
+                bytes += frame.map_err(broken)?.data_ref().map_or(0, Bytes::len) as u64;
+            }
             return Ok(Done { kind: 0, bytes });
         }
+        let body = body.collect().await.map_err(broken)?.to_bytes();
         let error: Value = serde_json::from_slice(&body).unwrap_or_default();
         let code = error["code"].as_u64().and_then(|code| code.try_into().ok());
         Err(match (code, error["message"].as_str()) {
