@@ -119,7 +119,7 @@ impl Hashing {
     ) -> Result<Option<bool>, Error> {
         let mut chunk = Chunk { bytes: std::mem::take(&mut self.spare), ..Chunk::default() };
         if let Phase::Records(from) = &self.phase {
-            self.read(&view_of(lock), from, records_max, &mut chunk)?;
+            self.read(&view_of(lock), &from.clone(), records_max, &mut chunk)?;
         }
         let state = lock.read();
         if !valid(&state, self) {
@@ -205,17 +205,30 @@ impl Hashing {
         self.revision.saturating_add(1).max(0).to_be_bytes()
     }
 
+    /// Hashes the records after the compaction where they are, because they need no lookup. The
+    /// others go into the chunk.
     fn read(
-        &self,
+        &mut self,
         view: &View,
         from: &[u8],
         records_max: usize,
         chunk: &mut Chunk,
     ) -> Result<(), Error> {
+        let is_newer = |key: &[u8]| {
+            RecordKey::from_bytes(key).is_ok_and(|key| key.revision.main > self.compact_revision)
+        };
+        let mut records = 0;
+        let mut bytes = 0;
         view.scan(Bucket::Key, from, Some(&self.end()), &mut |key, value| {
-            if chunk.records.len() == records_max || chunk.bytes.len() >= CHUNK_BYTES {
+            if records == records_max || bytes >= CHUNK_BYTES {
                 chunk.next = Some(key.into());
                 return ControlFlow::Break(());
+            }
+            records += 1;
+            bytes += key.len() + value.len();
+            if chunk.records.is_empty() && is_newer(key) {
+                self.crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, key), value);
+                return ControlFlow::Continue(());
             }
             chunk.bytes.extend_from_slice(key);
             chunk.bytes.extend_from_slice(value);
