@@ -9,6 +9,7 @@ pub(crate) mod backlog;
 pub(crate) mod connections;
 pub(crate) mod delivery;
 pub(crate) mod footprint;
+pub(crate) mod huge;
 pub(crate) mod intake;
 pub(crate) mod memory;
 pub(crate) mod unread;

@@ -74,6 +74,7 @@ pub(crate) struct Memory {
     pub unread: Arc<Unread>,
     pub footprints: Arc<Footprints>,
     pub locks: Arc<LockBudget>,
+    pub huge: super::huge::Turns,
 }
 
 /// Amounts of [`Memory::held`], in eighths of its limit, and what happens from each on.
@@ -109,6 +110,7 @@ impl Memory {
             unread: Arc::default(),
             footprints: Arc::new(footprints),
             locks: Arc::new(LockBudget::new(process_bytes, limits)),
+            huge: super::huge::Turns::new(),
         }
     }
 

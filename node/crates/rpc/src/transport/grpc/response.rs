@@ -11,6 +11,7 @@ use prost::Message;
 use server::reconfig_check::digest::Digest;
 use tokio::task::spawn_blocking;
 
+use crate::limits::huge;
 use crate::limits::memory::{self, Held, Memory};
 use crate::status::Status;
 use crate::transport::metadata;
@@ -134,9 +135,13 @@ pub(crate) async fn encode_response(
     if length <= ENCODE_INLINE_BYTES_MAX {
         return Ok(encode(&message, length, held));
     }
-    spawn_blocking(move || encode(&message, length, held))
-        .await
-        .map_err(|_| failed(api::Error::Stopped.into()))
+    let encode = move || encode(&message, length, held);
+    let encoded = if length < huge::BYTES_MIN {
+        spawn_blocking(encode).await
+    } else {
+        Box::pin(memory.huge.encode(encode)).await
+    };
+    encoded.map_err(|_| failed(api::Error::Stopped.into()))
 }
 
 /// Compresses a message with gzip.
