@@ -54,6 +54,7 @@ mod undo;
 mod users;
 mod variables;
 
+use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -152,7 +153,10 @@ fn main() -> ExitCode {
         eprintln!("error: {text}");
         return ExitCode::FAILURE;
     }
-    println!("{text}");
+    // The result of an undo has the command that takes it back, which a closed pipe must not lose.
+    if writeln!(std::io::stdout(), "{text}").is_err() {
+        eprintln!("{text}");
+    }
     ExitCode::SUCCESS
 }
 

@@ -13,6 +13,7 @@ mod cluster;
 mod command_line;
 mod interrupt;
 mod past;
+mod room;
 mod search;
 
 use std::io::{self, IsTerminal as _, Write as _};
@@ -27,6 +28,7 @@ use self::backups::Backups;
 use self::cluster::Cluster;
 use self::interrupt::Interrupt;
 use self::past::{Origin, Past};
+use self::room::Room;
 use crate::layout::Directory;
 use crate::progress::Progress;
 use crate::store;
@@ -92,7 +94,7 @@ pub(crate) fn run(flags: &Flags) -> Result<String> {
     let result = if lists {
         list(flags, &scope, &cluster, &backups, &progress, &command)
     } else {
-        plan(flags, &scope, &cluster, &backups, &interrupt, &progress)
+        plan(flags, &scope, &cluster, &backups, &interrupt, &progress, &command)
             .and_then(|plan| write(request, &scope, &cluster, &plan, &progress, &command))
     };
     progress.end();
@@ -128,6 +130,7 @@ fn plan(
     backups: &Backups<'_>,
     interrupt: &Interrupt,
     progress: &Progress,
+    command: &str,
 ) -> Result<Plan> {
     let request = &flags.request;
     let origin = match (&flags.snapshot_file, &flags.backup) {
@@ -151,6 +154,15 @@ fn plan(
     };
     let past =
         Past::open(copier, origin, revision, request.until.or(reverted.map(|(_, last)| last)))?;
+    // The snapshot may have been saved after the mistake, to keep its history from a compaction.
+    if let Some(file) = flags.snapshot_file.as_ref().filter(|_| revision.is_none()) {
+        let listing = past.deletions_in_copy(scope)?;
+        if !listing.bursts.is_empty() {
+            progress.end();
+            let source = ::undo::quote(&[format!("--snapshot-file={}", file.display())]);
+            print(&(listing.text(&format!("{command} {source}")) + "\n"))?;
+        }
+    }
     progress.step(past::COMPARING);
     let planner = Planner {
         request,
@@ -182,7 +194,13 @@ fn write(
     if plan.writes() == 0 {
         return Ok("There is nothing to write.".to_owned());
     }
-    cluster.check_room(plan.bytes)?;
+    let room = Room::of(cluster)?;
+    match &room {
+        Some(room) => room.check_plan(plan.writes(), plan.bytes)?,
+        None => print(
+            "Note: The quota is unknown. Check that the store has room for three times this size.\n",
+        )?,
+    }
     if request.dry_run {
         return Ok("Nothing was written, because of --dry-run.".to_owned());
     }
@@ -190,7 +208,8 @@ fn write(
         confirm(&plan.question())?;
     }
     progress.step("writing");
-    let mut outcome = plan.write(scope, &cluster.writer(plan.writes()), request.limit);
+    let mut outcome =
+        plan.write(scope, cluster, &cluster.writer(plan.writes(), room), request.limit);
     if outcome.failure.is_none() {
         // The longer command does the same.
         let _ = outcome.shorten_command(scope, cluster);

@@ -3,28 +3,33 @@
 //! - Revisions that change one key each belong together if they follow each other closely.
 //! - A revision that changes several keys is an action of its own, unless the one before it has changed
 //!   as many, as the batches of a script do.
+//! - A burst that changes a key has begun after the last write of that key. Otherwise its undo would
+//!   bring back an outdated value, or none.
 //! - The deletion of a Namespace or a definition lasts from its mark until its key is deleted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
-use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
+use api::mvccpb::{Event, KeyValue};
 
 use crate::kubernetes::Object;
-use crate::listing::Burst;
+use crate::listing::{Burst, GAP_REVISIONS_MAX};
 use crate::scope::Scope;
 
 /// A longer pause ends a burst.
 const GAP_US_MAX: i64 = 10_000_000;
 
-/// The same where the times are unknown. Other clients write in between.
-const GAP_REVISIONS_MAX: i64 = 200;
-
 /// Of the deletions, this many of the largest and this many of the latest are kept.
 const DELETIONS_KEPT: usize = 8;
 
 /// The same for overwrites, most of which are the usual work of clients.
-const OVERWRITES_KEPT: usize = 3;
+const OVERWRITES_KEPT: usize = 4;
+
+/// With the writes of more keys, the older half is forgotten.
+const WRITES_KEPT: usize = 200_000;
+
+/// An open burst can be divided between its last revisions, up to this many.
+const PARTS_MAX: usize = 1000;
 
 /// Receives events in the order of their revisions. Its memory does not depend on their number.
 pub struct Bursts<'a> {
@@ -35,6 +40,8 @@ pub struct Bursts<'a> {
     deletions: Series,
     /// The deletions of containers, by key.
     marks: BTreeMap<Vec<u8>, Mark>,
+    /// The revision and the lease of the last write of each key.
+    writes: BTreeMap<Vec<u8>, (i64, i64)>,
 }
 
 struct Mark {
@@ -47,8 +54,9 @@ struct Mark {
 #[derive(Default)]
 struct Series {
     ended: Vec<Group>,
-    open: Option<Group>,
-    /// The changes of the last revision, which may continue in the next message.
+    /// The parts of the burst that may still continue.
+    open: VecDeque<Group>,
+    /// The changes of the last revision, which the next event may continue.
     last: Option<Group>,
 }
 
@@ -58,8 +66,10 @@ struct Group {
     first_us: Option<i64>,
     last_us: Option<i64>,
     changes: u64,
-    /// The changes in each of its revisions.
-    step: u64,
+    /// The last revision at which one of its keys was written before; 0 if that is unknown.
+    written: i64,
+    /// All its keys are known to have had a lease.
+    is_leased: bool,
     /// The common prefix of its keys.
     prefix: Vec<u8>,
     is_one_key: bool,
@@ -76,6 +86,7 @@ impl<'a> Bursts<'a> {
             overwrites: Series::default(),
             deletions: Series::default(),
             marks: BTreeMap::new(),
+            writes: BTreeMap::new(),
         }
     }
 
@@ -85,7 +96,12 @@ impl<'a> Bursts<'a> {
             return;
         };
         let is_deletion = event.r#type() == EventType::Delete;
-        let change = Group::new(&pair.key, pair.mod_revision, time_us);
+        let (written, lease) = self.writes.get(&pair.key[..]).copied().unwrap_or_default();
+        let change = Group {
+            written,
+            is_leased: lease != 0,
+            ..Group::new(&pair.key, pair.mod_revision, time_us)
+        };
         let registry = &self.scope.registry;
         let place = registry.place(&pair.key);
         self.is_kubernetes |= place.is_some() && pair.value.starts_with(b"k8s");
@@ -122,10 +138,29 @@ impl<'a> Bursts<'a> {
             }
         }
         if is_deletion {
-            self.deletions.add(change, DELETIONS_KEPT);
-        } else if pair.version > 1 {
+            self.writes.remove(&pair.key[..]);
+            return self.deletions.add(change, DELETIONS_KEPT);
+        }
+        if pair.version > 1 {
             self.overwrites.add(change, OVERWRITES_KEPT);
         }
+        // The mark of an object is part of its deletion.
+        let object = place.and_then(|_| Object::parse(&pair.value));
+        if pair.version == 1
+            || object.is_none_or(|object| !object.is_terminating && !object.is_opaque())
+        {
+            self.note_write(pair);
+        }
+    }
+
+    fn note_write(&mut self, pair: &KeyValue) {
+        if self.writes.len() >= WRITES_KEPT {
+            let mut revisions: Vec<i64> =
+                self.writes.values().map(|(revision, _)| *revision).collect();
+            let median = *revisions.select_nth_unstable(WRITES_KEPT / 2).1;
+            self.writes.retain(|_, (revision, _)| *revision > median);
+        }
+        self.writes.insert(pair.key.to_vec(), (pair.mod_revision, pair.lease));
     }
 
     /// The largest and the latest bursts, in the order of their revisions.
@@ -153,6 +188,7 @@ impl<'a> Bursts<'a> {
                 first: group.first,
                 last: group.last,
                 changes: group.changes,
+                is_leased: group.is_leased,
                 keys: group.title.unwrap_or(keys),
                 time_us: group.first_us,
                 user: None,
@@ -177,14 +213,25 @@ impl Series {
 
     fn end_revision(&mut self, kept: usize) {
         let Some(revision) = self.last.take() else { return };
-        match &mut self.open {
-            Some(open) if open.is_continued_by(&revision) => open.join(&revision),
-            _ => {
-                if let Some(ended) = self.open.replace(Group { step: revision.changes, ..revision })
-                {
-                    self.end(ended, kept);
-                }
-            }
+        let is_continued = self.open.back().is_some_and(|last| last.is_continued_by(&revision));
+        self.end_parts(if is_continued { revision.written } else { i64::MAX }, kept);
+        self.open.push_back(revision);
+        if self.open.len() > PARTS_MAX
+            && let Some(second) = self.open.remove(1)
+        {
+            self.open[0].join(&second);
+        }
+    }
+
+    /// Makes one burst of the open parts that have begun by a revision.
+    fn end_parts(&mut self, revision: i64, kept: usize) {
+        let count = self.open.partition_point(|part| part.first <= revision);
+        let joined = self.open.drain(..count).reduce(|mut burst, part| {
+            burst.join(&part);
+            burst
+        });
+        if let Some(burst) = joined {
+            self.end(burst, kept);
         }
     }
 
@@ -200,9 +247,7 @@ impl Series {
 
     fn finish(&mut self, kept: usize) -> Vec<Group> {
         self.end_revision(kept);
-        if let Some(open) = self.open.take() {
-            self.end(open, kept);
-        }
+        self.end_parts(i64::MAX, kept);
         std::mem::take(&mut self.ended)
     }
 }
@@ -215,19 +260,21 @@ impl Group {
             first_us: time_us,
             last_us: time_us,
             changes: 1,
-            step: 1,
+            written: 0,
+            is_leased: false,
             prefix: key.to_vec(),
             is_one_key: true,
             title: None,
         }
     }
 
+    /// Both are single revisions.
     fn is_continued_by(&self, revision: &Self) -> bool {
         let is_close = match self.last_us.zip(revision.first_us) {
             Some((last, next)) => next.saturating_sub(last) <= GAP_US_MAX,
             None => revision.first.saturating_sub(self.last) <= GAP_REVISIONS_MAX,
         };
-        is_close && revision.changes == self.step
+        is_close && revision.changes == self.changes
     }
 
     fn join(&mut self, later: &Self) {
@@ -235,6 +282,8 @@ impl Group {
         let common = self.prefix.iter().zip(&later.prefix).take_while(|(own, other)| own == other);
         self.prefix.truncate(common.count());
         self.changes += later.changes;
+        self.written = self.written.max(later.written);
+        self.is_leased &= later.is_leased;
         self.last = later.last;
         self.last_us = later.last_us;
     }

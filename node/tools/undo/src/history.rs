@@ -11,8 +11,9 @@ use bytes::Bytes;
 const PAGE_BYTES: usize = 4 << 20;
 /// The limit of the first page, since values may have megabytes.
 const PAGE_KEYS_FIRST: usize = 16;
-/// As in Kubernetes. etcd counts the rest of the range for each page, so small pages are slow.
-const PAGE_KEYS_MAX: usize = 10_000;
+/// Bounds a page in which large values follow small ones. etcd counts the rest of the range for each
+/// page, so smaller ones would be slow.
+const PAGE_KEYS_MAX: usize = 500;
 
 /// A cluster, or the database of a backup.
 pub trait History {

@@ -4,11 +4,13 @@
 //! - `registry`: the keys of objects.
 //! - `object`: the few fields of a value that matter.
 //! - `checks`: which objects cannot return, and whether a deletion is still running.
+//! - `formats`: which values the API server could not read.
 //! - `backlog`: how long the garbage collector may still be busy with it.
 //! - `order`: the order in which controllers leave the others alone.
 
 pub(crate) mod backlog;
 pub(crate) mod checks;
+mod formats;
 mod object;
 pub(crate) mod order;
 mod registry;

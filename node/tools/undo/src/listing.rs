@@ -6,6 +6,9 @@ use jiff::Timestamp;
 use readable::printable;
 use serde::{Deserialize, Serialize};
 
+/// Where the times are unknown, so many revisions of other clients end a burst.
+pub(crate) const GAP_REVISIONS_MAX: i64 = 200;
+
 /// The result of the search for a mistake.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -26,6 +29,8 @@ pub struct Burst {
     pub first: i64,
     pub last: i64,
     pub changes: u64,
+    /// All its keys had a lease, so it is probably the end of that lease.
+    pub is_leased: bool,
     /// The key, the common prefix, or the Namespace or the definition that was deleted.
     pub keys: String,
     /// Of the first revision, in microseconds since 1970.
@@ -34,6 +39,13 @@ pub struct Burst {
 }
 
 impl Listing {
+    /// Whether there is no deletion, or the first one may have begun before a revision.
+    pub fn may_lack_deletion(&self, first_searched: i64) -> bool {
+        let mut deletions =
+            self.bursts.iter().filter(|burst| burst.is_deletion && !burst.is_leased);
+        deletions.next().is_none_or(|burst| burst.first - first_searched <= GAP_REVISIONS_MAX)
+    }
+
     /// The revisions to look up in an audit log.
     pub fn first_revisions(&self) -> Vec<i64> {
         self.bursts.iter().map(|burst| burst.first).collect()
@@ -63,7 +75,10 @@ impl Listing {
         for note in &self.notes {
             let _ = writeln!(text, "{note}");
         }
-        let largest = self.bursts.iter().max_by_key(|burst| (burst.is_deletion, burst.changes));
+        let largest = self
+            .bursts
+            .iter()
+            .max_by_key(|burst| (!burst.is_leased, burst.is_deletion, burst.changes));
         if let Some(burst) = largest {
             let kind = if burst.is_deletion { "deletion" } else { "overwrite" };
             let _ = writeln!(
@@ -101,7 +116,7 @@ impl Listing {
                     burst.changes,
                     if burst.is_deletion { "deleted" } else { "overwritten" }
                 ),
-                burst.keys.clone(),
+                burst.keys.clone() + if burst.is_leased { " (with a lease)" } else { "" },
                 self.flags(burst),
             ]
         };

@@ -102,11 +102,17 @@ impl Planner<'_> {
         let revision = then.revision;
         ensure!(
             draft.compared > 0,
-            "{scope} has no key, neither at revision {revision} nor now; {}",
+            "{scope} has no key, neither at revision {revision} nor now; check the revision; {}",
             scope.hint()
         );
         let ignores_running_deletion = request.ignore_running_deletion;
-        let checks = Checks { registry: &scope.registry, then, now, ignores_running_deletion };
+        let checks = Checks {
+            registry: &scope.registry,
+            then,
+            now,
+            ignores_running_deletion,
+            accepts_encryption: request.accept_old_encryption,
+        };
         checks.run(&mut draft.plan.candidates, &draft.survivors)?;
         if !ignores_running_deletion {
             draft.plan.backlog = backlog::remaining(&checks, &draft.plan.candidates)?;
@@ -223,14 +229,11 @@ impl<'a> Draft<'a> {
         self.count();
         let is_terminating =
             |pair: &KeyValue| self.object(pair).is_some_and(|object| object.is_terminating);
-        // Its deletion has begun by then, however long its finalizers have taken.
-        let is_deleted_in_time = |until: &Option<KeyValue>| {
-            until.as_ref().is_none_or(|pair| {
-                pair.create_revision != then.create_revision || is_terminating(pair)
-            })
-        };
+        // The deletion of an object has begun by then, however long its finalizers have taken.
+        let is_deleted_in_time =
+            until.as_ref().is_none_or(|pair| pair.as_ref().is_none_or(is_terminating));
         let Some(now) = now else {
-            if until.as_ref().is_none_or(is_deleted_in_time) {
+            if is_deleted_in_time {
                 return self.bring_back(view, then, None);
             }
             self.note(Fate::DeletedLater, &then, "");
@@ -238,8 +241,7 @@ impl<'a> Draft<'a> {
         };
         self.check_origin(view, Some(&then), &now)?;
         let is_same = then.value == now.value && then.lease == now.lease;
-        let may_be_marked =
-            !is_same && !is_terminating(&then) && until.as_ref().is_none_or(is_deleted_in_time);
+        let may_be_marked = !is_same && !is_terminating(&then) && is_deleted_in_time;
         self.observe(&now, may_be_marked)?;
         if is_same {
             return Ok(());

@@ -47,7 +47,7 @@ pub struct Request {
     /// Take back the writes of these revisions, such as 7,10-12; an undo prints this flag
     #[arg(long, value_name = "REVISIONS", help_heading = POINT)]
     pub revert: Option<Revisions>,
-    /// Where the list begins: a revision, or with an archive an age such as 48h [default: 100,000 revisions, and at least 1h]
+    /// Where the list begins: a revision, or with an archive an age such as 48h [default: 10,000 revisions, or 100,000 if those have no deletion; at least 1h]
     #[arg(long, value_name = "REVISION|AGE", value_parser = parse_since, conflicts_with_all = ["revision", "time", "revert"], help_heading = POINT)]
     pub since: Option<Since>,
 
@@ -57,6 +57,9 @@ pub struct Request {
     /// Write although some objects of Kubernetes may still be in deletion
     #[arg(long, help_heading = ACTION)]
     pub ignore_running_deletion: bool,
+    /// Write objects of Kubernetes whose encryption key no existing object has; one that the API server cannot decrypt breaks all lists of its type
+    #[arg(long, help_heading = ACTION)]
+    pub accept_old_encryption: bool,
     /// Show the plan, and write nothing
     #[arg(long, conflicts_with = "yes", help_heading = ACTION)]
     pub dry_run: bool,
@@ -137,6 +140,7 @@ impl Request {
         let switches = [
             ("--overwritten", self.overwritten),
             ("--ignore-running-deletion", self.ignore_running_deletion),
+            ("--accept-old-encryption", self.accept_old_encryption),
             ("--dry-run", self.dry_run),
             ("--yes", self.yes),
         ];

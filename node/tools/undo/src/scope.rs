@@ -103,7 +103,7 @@ impl Scope {
     }
 
     /// What to check if the scope has no key.
-    pub(crate) fn hint(&self) -> &'static str {
+    pub fn hint(&self) -> &'static str {
         match &self.selection {
             Selection::Prefix(_) | Selection::Key(_) => {
                 "check the spelling, and a slash at the beginning"

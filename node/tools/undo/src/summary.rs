@@ -24,6 +24,8 @@ pub(crate) enum Fate {
     Generated,
     BarePod,
     Terminating,
+    UnknownEncryption,
+    OtherVersion,
     AddressTaken,
     VolumeGone,
     ContainerGone,
@@ -67,6 +69,10 @@ impl Fate {
             Self::Terminating => {
                 "Cannot return, because the deletion began before the oldest available revision"
             }
+            Self::UnknownEncryption => {
+                "Will not return, because no object of the type shows that the API server can still decrypt it; if it can, add --accept-old-encryption"
+            }
+            Self::OtherVersion => "Cannot return, because the definition has changed",
             Self::AddressTaken => "Cannot return, because an address was given away",
             Self::VolumeGone => "Cannot return, because the volume is gone",
             Self::ContainerGone => {

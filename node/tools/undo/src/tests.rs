@@ -51,7 +51,7 @@ fn refusal(store: &Store, line: &str) -> String {
 }
 
 fn undo(store: &Store, line: &str) -> Outcome {
-    plan(store, line).write(&parse(line).1, store, 20)
+    plan(store, line).write(&parse(line).1, store, store, 20)
 }
 
 fn list(store: &Store, line: &str) -> String {
@@ -109,7 +109,7 @@ proptest! {
         for (key, then) in store.pairs(revision).into_iter().filter(|(key, _)| key.starts_with('b')) {
             let at_until = middle.get(&key);
             let returns = match now.get(&key) {
-                None => !has_until || at_until.is_none_or(|pair| pair.create_revision != then.create_revision),
+                None => !has_until || at_until.is_none(),
                 Some(now) => overwritten && (!has_until || at_until == Some(now)),
             };
             if returns {
@@ -155,7 +155,7 @@ fn a_key_that_changes_after_the_plan_stays_and_is_named() {
     let line = format!("--prefix=a --revision={revision}");
     let plan = plan(&store, &line);
     store.put("a2", "new");
-    let text = plan.write(&parse(&line).1, &store, 20).text("undo");
+    let text = plan.write(&parse(&line).1, &store, &store, 20).text("undo");
     assert_has(&text, &["2 of 3 keys written", "not written: 1 key ! a2", "undo --revert=7"]);
     assert_eq!(Vec::from_iter(store.values(0).into_values()), ["old", "new", "old"]);
 }
@@ -176,7 +176,7 @@ fn a_key_returns_only_with_its_lease_and_a_lock_does_not() {
         &["ended: 1 key ! a/ended (lease 1b)", "moved on: 1 key ! a/lock/1a"],
     );
     store.leases.borrow_mut().remove(&0x1c);
-    let outcome = plan.write(&parse(&line).1, &store, 20);
+    let outcome = plan.write(&parse(&line).1, &store, &store, 20);
     assert_has(&outcome.text("undo"), &["Rejected by the cluster: 1 key ! a/ending"]);
     assert_eq!(Vec::from_iter(store.pairs(0).values().map(|pair| pair.lease)), [0x1a]);
 }
@@ -224,4 +224,25 @@ fn the_list_separates_actions_and_keeps_the_largest() {
     }
     let text = list(&store, "--prefix=/");
     assert!(text.contains("100 deleted") && text.matches(" deleted").count() == 16, "{text}");
+}
+
+#[test]
+fn a_burst_begins_after_the_last_writes_of_its_keys() {
+    let store = Store::default();
+    ["/job", "/a", "/cfg"].into_iter().for_each(|key| _ = store.put(key, "1"));
+    store.delete("/job");
+    let good = ["2", "3"].map(|value| store.put("/cfg", value))[1];
+    ["/a", "/cfg"].into_iter().for_each(|key| _ = store.delete(key));
+    let leased = |key: &str| (key.to_owned().into(), Some(("".into(), 7)));
+    store.commit(&["/node/1", "/node/2", "/node/3"].map(leased));
+    store.delete_prefix("/node/");
+    assert_has(
+        &list(&store, "--prefix=/"),
+        &[
+            "1 deleted /job",
+            &format!("1 overwritten /cfg --revision={}", good - 1),
+            "3 deleted /node/… (with a lease)",
+            &format!("reject it: undo --revision={good} --until={}", good + 2),
+        ],
+    );
 }

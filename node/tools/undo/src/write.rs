@@ -3,7 +3,7 @@
 //! A transaction is atomic, so an interruption leaves each key as it was or as it should be. The same
 //! command then plans only the rest.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -19,8 +19,10 @@ use bytes::Bytes;
 
 use crate::history::{History, View};
 use crate::kubernetes::Object;
+use crate::kubernetes::checks::{Candidate, address_conflicts};
 use crate::kubernetes::order::WATCH_DELAY;
 use crate::plan::{Plan, add_line};
+use crate::request::quote;
 use crate::revisions::Revisions;
 use crate::scope::Scope;
 use crate::spool::Change;
@@ -34,6 +36,9 @@ const BATCH_BYTES_MAX: usize = 512 << 10;
 
 /// With more ranges of revisions, it is worth another reading of the keys to shorten the command.
 const PRINTED_RANGES_MAX: usize = 4;
+
+/// The collector examines an object again when one of its dependents changes, for example.
+const RESTART_NOTE: &str = "Restart kube-controller-manager soon. Until then its garbage collector counts the owners as deleted, and may delete their dependents again.";
 
 /// The cluster and the clock, for the writes.
 pub trait Writer {
@@ -60,7 +65,7 @@ pub enum Answer {
         /// An earlier attempt may have been executed too.
         is_repeated: bool,
     },
-    /// It is too large, or one of its leases has ended.
+    /// It is too large, or one of its leases has ended or is not the user's.
     Rejected(String),
 }
 
@@ -73,8 +78,10 @@ pub struct Outcome {
     restored: u64,
     summary: Summary,
     revisions: Revisions,
-    /// The Namespaces and definitions that have returned, as arguments of `kubectl delete`.
-    containers: Vec<String>,
+    /// The names of the objects that have returned and that no other one contains or owns, by their
+    /// types and namespaces.
+    roots: BTreeMap<(String, Option<String>), Vec<String>>,
+    /// Whether keys were written that kubectl does not take back.
     has_other_writes: bool,
     is_revert: bool,
 }
@@ -86,31 +93,57 @@ struct Run<'a> {
     batch: Vec<Change>,
     batch_bytes: usize,
     done: u64,
-    /// The Namespaces and definitions that the plan brings back.
-    containers: BTreeSet<Bytes>,
+    cluster: &'a dyn History,
+    /// The objects that return, each with whether it is a root.
+    returning: BTreeMap<&'a [u8], bool>,
 }
 
 impl Plan {
     /// Writes the plan. `lines_max` limits each part of the result.
-    pub fn write(&self, scope: &Scope, writer: &dyn Writer, lines_max: usize) -> Outcome {
-        let returning = self.candidates.iter().filter(|candidate| candidate.fate == Fate::Returns);
-        let is_container =
-            |key: &Bytes| scope.registry.place(key).is_some_and(|place| place.is_container());
-        let containers =
-            returning.map(|candidate| candidate.key.clone()).filter(is_container).collect();
+    pub fn write(
+        &self,
+        scope: &Scope,
+        cluster: &dyn History,
+        writer: &dyn Writer,
+        lines_max: usize,
+    ) -> Outcome {
+        let all = || self.candidates.iter().filter(|candidate| candidate.fate == Fate::Returns);
+        let keys: BTreeSet<&[u8]> = all().map(|candidate| &candidate.key[..]).collect();
+        let uids: BTreeSet<&str> = all().map(|candidate| &*candidate.object.uid).collect();
+        let is_dependent = |candidate: &Candidate| {
+            candidate.object.owners.iter().any(|owner| uids.contains(&*owner.uid))
+        };
+        let is_root = |candidate: &Candidate| {
+            let place = scope.registry.place(&candidate.key);
+            let containers =
+                place.map(|place| scope.registry.containers_of(&place)).unwrap_or_default();
+            !is_dependent(candidate) && !containers.iter().any(|key| keys.contains(&key[..]))
+        };
+        let returning = all().map(|candidate| (&candidate.key[..], is_root(candidate))).collect();
         let outcome = Outcome {
             failure: None,
             planned: self.writes(),
             restored: 0,
             summary: Summary::new(lines_max),
             revisions: Revisions::default(),
-            containers: Vec::new(),
+            roots: BTreeMap::new(),
             has_other_writes: false,
             is_revert: self.summary.count(Fate::Deleted) > 0,
         };
-        let mut run =
-            Run { writer, scope, outcome, batch: Vec::new(), batch_bytes: 0, done: 0, containers };
+        let mut run = Run {
+            writer,
+            scope,
+            outcome,
+            batch: Vec::new(),
+            batch_bytes: 0,
+            done: 0,
+            cluster,
+            returning,
+        };
         run.outcome.failure = run.write_all(self).and_then(|()| run.check_objects(self)).err();
+        if run.outcome.restored > 0 && all().any(is_dependent) {
+            run.outcome.summary.notes.insert(RESTART_NOTE.to_owned());
+        }
         run.outcome
     }
 }
@@ -124,6 +157,13 @@ impl Run<'_> {
             offset = next;
         }
         self.pause(plan.backlog)?;
+        // The prompt may have been open for a long time.
+        let now = View { history: self.cluster, revision: 0 };
+        if let Some((_, conflict)) =
+            address_conflicts(&self.scope.registry, now, &plan.candidates)?.first()
+        {
+            bail!("a Service can no longer return, because {}", readable::printable(conflict));
+        }
         for stage in &plan.stages {
             self.pause(stage.pause)?;
             for family in &stage.families {
@@ -271,16 +311,13 @@ impl Run<'_> {
         outcome.restored += 1;
         let Some(revision) = revision else { return };
         outcome.revisions.push(revision);
-        let registry = &self.scope.registry;
-        let place = registry.place(&change.key);
-        if let Some(place) = place.filter(|_| self.containers.contains(&change.key)) {
-            outcome
-                .containers
-                .push(crate::request::quote(&[place.type_name(), place.name.to_owned()]));
-        } else {
-            let containers = place.map(|place| registry.containers_of(&place)).unwrap_or_default();
-            outcome.has_other_writes |=
-                !containers.iter().any(|key| self.containers.contains(&key[..]));
+        match self.returning.get(&change.key[..]).zip(self.scope.registry.place(&change.key)) {
+            Some((true, place)) => {
+                let group = (place.type_name(), place.namespace.map(str::to_owned));
+                outcome.roots.entry(group).or_default().push(place.name.to_owned());
+            }
+            Some((false, _)) => {}
+            None => outcome.has_other_writes = true,
         }
     }
 
@@ -372,13 +409,22 @@ impl Outcome {
         let _ = write!(text, "{}", self.summary);
         let Some((first, last)) = self.revisions.bounds() else { return text };
         text.push_str("\nTo undo this:\n");
-        for container in &self.containers {
-            let _ = writeln!(text, "  kubectl delete {container}");
+        // Controllers update an object at once, and its finalizers should run. The context is left to
+        // the user, whose current one may be that of another cluster with the same names.
+        for ((type_name, namespace), names) in &self.roots {
+            let mut words = vec!["delete".to_owned()];
+            words.extend(namespace.iter().map(|name| format!("--namespace={name}")));
+            words.extend([type_name].into_iter().chain(names).cloned());
+            let _ =
+                writeln!(text, "  kubectl --context=CONTEXT_OF_THESE_OBJECTS {}", quote(&words));
         }
         if self.is_revert {
+            if self.revisions.ranges() > 1 {
+                text.push_str("  # This also takes back what other clients have written meanwhile; see its plan.\n");
+            }
             let _ =
                 writeln!(text, "  {command} --revision={} --until={last} --overwritten", first - 1);
-        } else if self.has_other_writes || self.containers.is_empty() {
+        } else if self.has_other_writes || self.roots.is_empty() {
             let _ = writeln!(text, "  {command} --revert={}", self.revisions);
         }
         text

@@ -16,6 +16,7 @@ use crd::{
 };
 use k8s_openapi::api::core::v1::Pod;
 use manifests::backup::{PROGRAM, snapshot_name, source, undo_pod};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::backup::{BACKUPS, SCHEDULES, name_of};
 use crate::flags::KubectlFlags;
@@ -197,6 +198,9 @@ fn add_callers(kubectl: &Kubectl, members: &[Member], listing: &mut Listing) {
 impl<'a> Temporary<'a> {
     /// Creates the Pod, and waits until it runs.
     fn start(kubectl: &'a Kubectl, pod: &Pod) -> Result<Self> {
+        // From now on Ctrl-C ends only kubectl, so that the plugin still deletes the Pod.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let mut interrupts = runtime.block_on(async { signal(SignalKind::interrupt()) })?;
         // `pod/NAME created`
         let created = kubectl.create(pod)?;
         let name = created.split_whitespace().next().and_then(|word| word.strip_prefix("pod/"));
@@ -231,7 +235,8 @@ impl<'a> Temporary<'a> {
                     readable::printable(&cause.unwrap_or_default())
                 );
             }
-            std::thread::sleep(START_POLL);
+            let pause = async { tokio::time::timeout(START_POLL, interrupts.recv()).await };
+            ensure!(runtime.block_on(pause).is_err(), "interrupted");
         }
     }
 }

@@ -191,7 +191,7 @@ impl World {
             println!("{output}");
             assert!(result.status.success());
             assert_eq!(output.contains("and its archive"), compacts, "{output}");
-            assert!(output.contains("To undo this:\n  kubectl delete "), "{output}");
+            assert!(output.contains("To undo this:\n  kubectl "), "{output}");
             start.elapsed()
         };
         SCOPES.map(undo).into_iter().max().unwrap()
@@ -290,6 +290,7 @@ fn create_objects(control: &Control, file: PathBuf, families: usize) {
             object("Namespace", "", "shop", None),
             object("Namespace", "", "other", None),
             object("ConfigMap", "other", "kept", None),
+            object("Secret", "other", "kept", None),
             object("ConfigMap", "other", "busy", None),
             with(object("Service", "shop", "web", None), "spec", service),
             deployment,
@@ -314,7 +315,7 @@ fn create_objects(control: &Control, file: PathBuf, families: usize) {
     for level in levels {
         let mut objects = Vec::new();
         for (number, (kind, namespace, name, owner)) in
-            (0..families).flat_map(|number| level.iter().map(move |one| (number, one)))
+            (0..families).flat_map(|number| level.iter().map(move |member| (number, member)))
         {
             let owner = owner.map(|(kind, name)| (kind, format!("{name}-{number}")));
             let owner = owner.as_ref().map(|(kind, name)| {

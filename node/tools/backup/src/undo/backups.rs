@@ -191,7 +191,8 @@ impl<'a> Backups<'a> {
 impl Archive<'_> {
     /// The index of the first segment with a revision that was received after a time.
     pub(super) fn first_after(&self, time: Timestamp) -> Result<usize> {
-        let (mut low, mut high) = (0, self.segments.len());
+        let mut low = 0;
+        let mut high = self.segments.len();
         while low < high {
             let middle = low.midpoint(high);
             let key = &self.segments[middle].1;

@@ -10,11 +10,12 @@ use api::etcdserverpb as pb;
 use client::{Connection, Error};
 use connect::{Cause, Defaults, Failure, Link, Target, Variables, summarize, within};
 use prost::Message;
-use readable::{printable, size};
+use readable::printable;
 use replica::wait;
 
 use super::Flags;
 use super::interrupt::Interrupt;
+use super::room::Room;
 use crate::progress::Progress;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -28,9 +29,6 @@ const DEFAULTS: Defaults = Defaults {
 /// A call is repeated for this long, which outlasts an election and the restart of a member.
 const RETRY_TIME: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-
-/// A database needs about this part more than the keys and values.
-const OVERHEAD_DIVISOR: u64 = 8;
 
 pub(super) struct Cluster<'a> {
     target: Target,
@@ -47,6 +45,7 @@ pub(super) struct Cluster<'a> {
 pub(super) struct Writing<'a> {
     cluster: &'a Cluster<'a>,
     keys: u64,
+    room: Option<Room>,
 }
 
 /// The result of a call, unless no member gives one.
@@ -99,7 +98,8 @@ impl<'a> Cluster<'a> {
 
     /// The oldest revision that can be read. No call returns it, so this is a binary search.
     pub(super) fn oldest_revision(&self) -> Result<i64> {
-        let (mut compacted, mut readable) = (0, self.revision()?);
+        let mut compacted = 0;
+        let mut readable = self.revision()?;
         while readable - compacted > 1 {
             let middle = compacted + (readable - compacted) / 2;
             match self.try_call::<pb::RangeResponse>(RANGE, &self.probe(middle))?.result {
@@ -124,23 +124,31 @@ impl<'a> Cluster<'a> {
         Ok(response.members.iter().map(|member| member.id).collect())
     }
 
-    /// Writes that reach the quota would stop those of all clients. etcd 3.5 does not report its quota,
-    /// and a user may lack the permission for the status.
-    pub(super) fn check_room(&self, bytes: u64) -> Result<()> {
-        let reply =
-            self.try_call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest::default())?;
-        let status: pb::StatusResponse = reply.result.unwrap_or_default();
-        let [quota, used] =
-            [status.db_size_quota, status.db_size_in_use].map(|size| size.max(0) as u64);
-        let needed = bytes + bytes / OVERHEAD_DIVISOR;
-        ensure!(
-            quota == 0 || used + needed <= quota,
-            "the store is too full, so nothing was written: the plan needs about {}, and {} of the quota of {} are in use; raise --quota-backend-bytes, or make room; a compaction also removes the revisions to undo from, so save a snapshot first",
-            size(needed),
-            size(used),
-            size(quota)
-        );
-        Ok(())
+    /// `None` if the user lacks the permission for the status.
+    pub(super) fn used_bytes(&self) -> Result<Option<u64>> {
+        Ok(self.status()?.and_then(|status| u64::try_from(status.db_size_in_use).ok()))
+    }
+
+    /// etcd 3.5 has it only among its metrics.
+    pub(super) fn quota_bytes(&self) -> Result<Option<u64>> {
+        let reported = self.status()?.and_then(|status| u64::try_from(status.db_size_quota).ok());
+        Ok(reported.filter(|quota| *quota > 0).or_else(|| self.quota_in_metrics()))
+    }
+
+    fn quota_in_metrics(&self) -> Option<u64> {
+        let metrics = client::metrics(self.endpoint(), &self.target.security);
+        let text = wait(async { tokio::time::timeout(self.target.command_timeout, metrics).await })
+            .ok()?
+            .ok()?
+            .body;
+        let value =
+            text.lines().find_map(|line| line.strip_prefix("etcd_server_quota_backend_bytes "))?;
+        value.trim().parse().ok().filter(|quota: &f64| *quota > 0.0).map(|quota| quota as u64)
+    }
+
+    fn status(&self) -> Result<Option<pb::StatusResponse>> {
+        let request = pb::StatusRequest::default();
+        Ok(self.try_call("/etcdserverpb.Maintenance/Status", &request)?.result.ok())
     }
 
     /// A connection for a stream.
@@ -153,9 +161,9 @@ impl<'a> Cluster<'a> {
     }
 
     /// From now on, a signal ends the command between two transactions.
-    pub(super) fn writer(&self, keys: u64) -> Writing<'_> {
+    pub(super) fn writer(&self, keys: u64, room: Option<Room>) -> Writing<'_> {
         self.interrupt.defer();
-        Writing { cluster: self, keys }
+        Writing { cluster: self, keys, room }
     }
 
     /// The error of a call, with what to do.
@@ -176,9 +184,13 @@ impl<'a> Cluster<'a> {
     }
 
     fn failure(&self, error: &Error) -> Failure {
+        self.target.failure(self.endpoint(), error)
+    }
+
+    /// That of the last connection.
+    fn endpoint(&self) -> &str {
         let endpoints = &self.target.endpoints;
-        let last = (self.next_endpoint.get() + endpoints.len() - 1) % endpoints.len();
-        self.target.failure(&endpoints[last], error)
+        &endpoints[(self.next_endpoint.get() + endpoints.len() - 1) % endpoints.len()]
     }
 
     fn call<R: Message + Default>(&self, path: &'static str, request: &impl Message) -> Result<R> {
@@ -260,9 +272,7 @@ impl History for Cluster<'_> {
                     bail!(Compacted(error.to_string()))
                 }
                 // Large values follow small ones, and the member limits its responses.
-                Err(error) if has_code(&error, Code::ResourceExhausted) && request.limit > 1 => {
-                    request.limit /= 2
-                }
+                Err(error) if is_too_large(&error) && request.limit > 1 => request.limit /= 2,
                 Err(error) => return Err(self.explain(&error)),
             }
         }
@@ -273,10 +283,22 @@ impl Writer for Writing<'_> {
     fn transact(&self, request: &pb::TxnRequest) -> Result<Answer> {
         let cluster = self.cluster;
         cluster.interrupt.check()?;
+        let puts = request.success.iter().filter_map(|operation| match &operation.request {
+            Some(pb::request_op::Request::RequestPut(put)) => Some(put),
+            _ => None,
+        });
+        if let Some(room) = &self.room {
+            let bytes: usize = puts.clone().map(Message::encoded_len).sum();
+            room.take(cluster, puts.clone().count() as u64, bytes as u64)?;
+        }
+        // A put with a lease needs the permission for all other keys of that lease.
+        let concerns_lease = |error: &Error| {
+            Cause::of(error) == Cause::PermissionDenied && puts.clone().any(|put| put.lease != 0)
+        };
         let Reply { result, is_repeated } = cluster.try_call("/etcdserverpb.KV/Txn", request)?;
         match result {
             Ok(response) => Ok(Answer::Executed { response, is_repeated }),
-            Err(error) if concerns_batch(&error) => {
+            Err(error) if concerns_batch(&error) || concerns_lease(&error) => {
                 Ok(Answer::Rejected(printable(&error.to_string())))
             }
             Err(error) => Err(cluster.explain(&error)),
@@ -307,7 +329,7 @@ fn is_transient(error: &Error) -> bool {
         api::Error::NotSupportedForLearner,
         api::Error::TimeoutLeaderTransfer,
     ];
-    error.is_broken() && !Cause::of(error).is_denial()
+    error.is_broken() && !Cause::of(error).is_denial() && !is_too_large(error)
         || has_code(error, Code::Unavailable)
         || has_code(error, Code::DeadlineExceeded)
         || refusals.iter().any(|refusal| error.is(refusal))
@@ -323,6 +345,12 @@ fn concerns_batch(error: &Error) -> bool {
     ];
     refusals.iter().any(|refusal| error.is(refusal))
         || error.to_string().contains("message larger than max")
+}
+
+/// Whether the member or this client has refused the size of a response.
+fn is_too_large(error: &Error) -> bool {
+    has_code(error, Code::ResourceExhausted)
+        || error.to_string().contains("the response has more than")
 }
 
 fn has_code(error: &Error, wanted: Code) -> bool {

@@ -6,12 +6,16 @@
 use std::cell::{Cell, OnceCell};
 use std::fs::File;
 use std::io::{self, Write as _};
+use std::ops::ControlFlow;
 use std::path::Path;
 
-use ::undo::{Compacted, History, KeyRange, Page, View, contradicts};
+use ::undo::{Bursts, Compacted, History, KeyRange, Listing, Page, Scope, View, contradicts};
 use anyhow::{Context as _, Result, bail, ensure};
+use api::mvccpb::event::EventType;
+use api::mvccpb::{Event, KeyValue};
 use backend::Bucket;
-use mvcc::{RangeOptions, ReadView as _};
+use mvcc::{RangeOptions, ReadView as _, RecordKey, Revision};
+use prost::Message as _;
 use replica::database::Database;
 use replica::snapshot_file::SnapshotFile;
 
@@ -113,6 +117,28 @@ impl<'a> Past<'a> {
             format!("The earlier keys are from {}.\n", readable::printable(&copy.name))
         };
         self.copy.get().map(line).unwrap_or_default()
+    }
+
+    /// The deletions in the history of the copy.
+    pub(super) fn deletions_in_copy(&self, scope: &Scope) -> Result<Listing> {
+        let Copy { database, name } = self.copy(self.revision)?;
+        let mut bursts = Bursts::new(scope);
+        let first = Revision::new(database.mvcc.compact_revision().max(0) + 1, 0).to_bytes();
+        database.writer.view().scan(Bucket::Key, &first, None, &mut |key, value| {
+            // Opening the database has verified the records.
+            if let (Ok(record), Ok(pair)) = (RecordKey::from_bytes(key), KeyValue::decode(value)) {
+                let kind = if record.tombstone { EventType::Delete } else { EventType::Put };
+                let kv = Some(KeyValue { mod_revision: record.revision.main, ..pair });
+                bursts.add(&Event { r#type: kind.into(), kv, prev_kv: None }, None);
+            }
+            ControlFlow::Continue(())
+        })?;
+        let mut bursts = bursts.finish();
+        bursts.retain(|burst| burst.is_deletion);
+        let notes = vec![format!(
+            "These are from before the end of {name}, with which the plan below compares."
+        )];
+        Ok(Listing { scope: scope.to_string(), bursts, notes })
     }
 
     /// The copy for a revision that the cluster has compacted.

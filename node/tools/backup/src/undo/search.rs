@@ -18,8 +18,9 @@ use crate::layout::Segment;
 use crate::one_line;
 use crate::progress::Progress;
 
-/// How far a listing looks back by default. etcd sends old revisions at 10,000 a second at most.
-const REVISIONS: i64 = 100_000;
+/// How far a listing looks back by default, and how far if that finds no deletion. etcd delays its
+/// writes while it reads many old revisions.
+const REVISIONS: [i64; 2] = [10_000, 100_000];
 const AGE: SignedDuration = SignedDuration::from_hours(1);
 
 /// A silent watch is asked this often whether it has sent everything.
@@ -51,6 +52,29 @@ pub(super) fn search(
 ) -> Result<Listing> {
     progress.step("searching the history");
     let last = cluster.revision()?;
+    let [near, far] = REVISIONS;
+    let mut listing = search_back(scope, since, (last, near), cluster, backups, progress)?;
+    if since.is_none()
+        && last - near > cluster.oldest_revision()?
+        && listing.may_lack_deletion(last - near)
+    {
+        listing = search_back(scope, since, (last, far), cluster, backups, progress)?;
+    }
+    if listing.bursts.is_empty() {
+        listing.notes.insert(0, format!("If you expect some, {}.", scope.hint()));
+    }
+    Ok(listing)
+}
+
+/// Without `since`, it searches at least a number of revisions up to the last one.
+fn search_back(
+    scope: &Scope,
+    since: Option<Since>,
+    (last, revisions): (i64, i64),
+    cluster: &Cluster<'_>,
+    backups: &Backups<'_>,
+    progress: &Progress,
+) -> Result<Listing> {
     let mut notes = Vec::new();
     let mut note =
         |error: anyhow::Error| notes.push(format!("The archive is not used: {}", one_line(&error)));
@@ -62,7 +86,7 @@ pub(super) fn search(
         Some(Since::Age(age)) => of_age(age)?.flatten().context(
             "only an archive knows the times of revisions; set --store and --directory, or give --since a revision",
         )?,
-        None => of_age(AGE).map_err(&mut note).ok().flatten().flatten().unwrap_or(last).min(last - REVISIONS),
+        None => of_age(AGE).map_err(&mut note).ok().flatten().flatten().unwrap_or(last).min(last - revisions),
     };
     // No event has the first revision.
     let first = first.max(2);
@@ -148,11 +172,11 @@ impl Search<'_> {
         let mut stream = within(STREAM_TIMEOUT, connection.exchange("/etcdserverpb.Watch/Watch"))?;
         let range = self.scope.bounds();
         let request = |request| WatchRequest { request_union: Some(request) };
+        // Without fragments, for which etcd needs minutes if a revision has many events.
         stream.send(&request(RequestUnion::CreateRequest(WatchCreateRequest {
             key: range.start,
             range_end: range.end,
             start_revision: self.next,
-            fragment: true,
             ..WatchCreateRequest::default()
         })))?;
         let mut heard = Instant::now();
@@ -199,7 +223,7 @@ impl Search<'_> {
                 .last()
                 .map(revision)
                 .or(response.header.map(|header| header.revision));
-            if let Some(sent) = sent.filter(|_| !response.created && !response.fragment) {
+            if let Some(sent) = sent.filter(|_| !response.created) {
                 self.pass(sent.min(last));
             }
         }

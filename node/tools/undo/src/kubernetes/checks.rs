@@ -9,6 +9,7 @@ use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use readable::printable;
 
+use super::formats;
 use super::object::{Object, Owner, Spec};
 use super::registry::{Place, Registry};
 use crate::history::{Compacted, KeyRange, View};
@@ -33,7 +34,7 @@ impl Candidate {
         self.fate.is_written()
     }
 
-    fn leave_out(&mut self, fate: Fate, remark: String) {
+    pub(super) fn leave_out(&mut self, fate: Fate, remark: String) {
         self.fate = fate;
         self.remark = printable(&remark);
     }
@@ -55,6 +56,8 @@ pub(crate) struct Checks<'a> {
     pub(crate) now: View<'a>,
     /// Only a deletion that is certain to remove the objects again is an error.
     pub(crate) ignores_running_deletion: bool,
+    /// The user knows that the API server can decrypt all values.
+    pub(crate) accepts_encryption: bool,
 }
 
 /// The last version of an object without a deletion timestamp; `None` if that is compacted.
@@ -80,14 +83,58 @@ pub(crate) fn still_running(name: &str) -> anyhow::Error {
     )
 }
 
+/// The Services whose address another one has, by their indexes. Two Services with one address would get
+/// each other's connections.
+pub(crate) fn address_conflicts(
+    registry: &Registry,
+    now: View<'_>,
+    candidates: &[Candidate],
+) -> Result<Vec<(usize, String)>> {
+    let mut wanted = BTreeMap::new();
+    for (index, candidate) in candidates.iter().enumerate() {
+        if let Spec::Service { allocations, .. } = &candidate.object.spec
+            && candidate.is_written()
+        {
+            wanted.extend(allocations.iter().map(|allocation| (allocation, index)));
+        }
+    }
+    let mut conflicts = Vec::new();
+    let mut services = now.cursor(&KeyRange::prefix(&registry.key("services/specs/")));
+    while !wanted.is_empty()
+        && let Some(pair) = services.next()?
+    {
+        let spec = Object::parse(&pair.value).unwrap_or_default().spec;
+        let (Spec::Service { allocations, .. }, Some(place)) = (spec, registry.place(&pair.key))
+        else {
+            continue;
+        };
+        for allocation in allocations {
+            if let Some(&index) =
+                wanted.get(&allocation).filter(|index| candidates[**index].key != pair.key)
+            {
+                conflicts
+                    .push((index, format!("{} has its {allocation}", place.describe("Service"))));
+            }
+        }
+    }
+    Ok(conflicts)
+}
+
 impl Checks<'_> {
     /// Changes the fate of the candidates that cannot return.
     pub(crate) fn run(&self, candidates: &mut [Candidate], survivors: &Survivors) -> Result<()> {
-        self.check_addresses(candidates)?;
+        if !self.accepts_encryption {
+            formats::check_encryption(self, candidates)?;
+        }
+        formats::check_versions(self, candidates)?;
+        for (index, conflict) in address_conflicts(self.registry, self.now, candidates)? {
+            candidates[index].leave_out(Fate::AddressTaken, conflict);
+        }
         self.check_volumes(candidates)?;
         let mut owners = Owners::default();
         // An object that stays away may be the owner or the container of others.
-        let written = |all: &[Candidate]| all.iter().filter(|one| one.is_written()).count();
+        let written =
+            |all: &[Candidate]| all.iter().filter(|candidate| candidate.is_written()).count();
         loop {
             let before = written(candidates);
             self.check_containers(candidates)?;
@@ -114,34 +161,6 @@ impl Checks<'_> {
             bail!(
                 "{sign}, so nothing was written; wait until the deletion has ended, or add --ignore-running-deletion"
             );
-        }
-        Ok(())
-    }
-
-    /// Two Services with one address would get each other's connections.
-    fn check_addresses(&self, candidates: &mut [Candidate]) -> Result<()> {
-        let is_service =
-            |candidate: &Candidate| matches!(candidate.object.spec, Spec::Service { .. });
-        if !candidates.iter().any(is_service) {
-            return Ok(());
-        }
-        let mut holders = BTreeMap::new();
-        let mut services =
-            self.now.cursor(&KeyRange::prefix(&self.registry.key("services/specs/")));
-        while let Some(pair) = services.next()? {
-            if let Some(Object { spec: Spec::Service { allocations, .. }, .. }) =
-                Object::parse(&pair.value)
-            {
-                holders.extend(allocations.into_iter().map(|held| (held, pair.key.to_vec())));
-            }
-        }
-        for candidate in candidates.iter_mut().filter(|candidate| candidate.is_written()) {
-            let Spec::Service { allocations, .. } = &candidate.object.spec else { continue };
-            let mut held = allocations.iter().filter_map(|wanted| holders.get_key_value(wanted));
-            if let Some((what, holder)) = held.find(|(_, holder)| **holder != candidate.key) {
-                let holder = self.describe(holder, "Service");
-                candidate.leave_out(Fate::AddressTaken, format!("{holder} has its {what}"));
-            }
         }
         Ok(())
     }

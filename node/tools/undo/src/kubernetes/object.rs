@@ -1,11 +1,19 @@
 //! The fields of a stored object that decide whether and when it can return.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::Deserialize;
 use serde_json::Value;
 use usage::wire::{Field, field, fields};
 
-/// The beginnings of values that are not read: encrypted ones, and CBOR.
-const OPAQUE: [&[u8]; 2] = [b"k8s:enc:", b"\xd9\xd9\xf7"];
+/// The beginning of an encrypted value, which goes on with `PROVIDER:VERSION:KEY:`.
+const ENCRYPTED: &[u8] = b"k8s:enc:";
+
+/// The beginning of a value in CBOR, which is not read either.
+const CBOR: &[u8] = b"\xd9\xd9\xf7";
+
+/// A longer name of a key is cut.
+const ENCRYPTION_BYTES_MAX: usize = 256;
 
 /// The controllers that list the addresses of Pods, as the values of a label `…/managed-by`.
 const ENDPOINT_CONTROLLERS: [&str; 3] = [
@@ -14,10 +22,14 @@ const ENDPOINT_CONTROLLERS: [&str; 3] = [
     "endpointslicemirroring-controller.k8s.io",
 ];
 
-/// All fields are empty for a value that is not read.
+/// All fields but `encryption` are empty for a value that is not read.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Object {
     pub(crate) kind: String,
+    /// That in the `apiVersion` of a value in JSON.
+    pub(crate) version: String,
+    /// See [`encryption_of`].
+    pub(crate) encryption: String,
     pub(crate) uid: String,
     /// It has a `deletionTimestamp`.
     pub(crate) is_terminating: bool,
@@ -35,11 +47,15 @@ pub(crate) struct Owner {
     pub(crate) uid: String,
 }
 
-/// What an object holds outside of the store.
+/// What an object needs, or what others need of it.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub(crate) enum Spec {
     #[default]
     Other,
+    Definition {
+        versions: BTreeSet<String>,
+        is_namespaced: bool,
+    },
     /// Each cluster IP as `address IP`, and each node port as `node port NUMBER`.
     Service {
         allocations: Vec<String>,
@@ -68,14 +84,14 @@ struct Metadata {
     uid: String,
     deletion_timestamp: Option<String>,
     owner_references: Option<Vec<Owner>>,
-    labels: Option<std::collections::BTreeMap<String, String>>,
+    labels: Option<BTreeMap<String, String>>,
 }
 
 impl Object {
     /// `None` for a value that the API server has not written.
     pub(crate) fn parse(value: &[u8]) -> Option<Self> {
-        if OPAQUE.iter().any(|start| value.starts_with(start)) {
-            return Some(Self::default());
+        if value.starts_with(ENCRYPTED) || value.starts_with(CBOR) {
+            return Some(Self { encryption: encryption_of(value), ..Self::default() });
         }
         match value.strip_prefix(b"k8s\0") {
             Some(unknown) => Some(Self::of_protobuf(unknown).unwrap_or_default()),
@@ -92,7 +108,7 @@ impl Object {
     pub(crate) fn caveat(&self) -> Option<&'static str> {
         match &self.spec {
             _ if self.is_opaque() => Some(
-                "Encrypted values are not read, so their owners are not checked. They need the key that they were encrypted with, and a revision from before their deletion began.",
+                "Encrypted values are not read, so their owners are not checked. They need a revision from before their deletion began.",
             ),
             Spec::Service { has_load_balancer: true, .. } => Some(
                 "The load balancer of a deleted Service is gone. It gets a new one, which may have another address.",
@@ -113,6 +129,10 @@ impl Object {
                 let addresses = addresses.filter_map(|address| str::from_utf8(address).ok());
                 service(addresses, ports.chain(number(spec, 12)), &text(spec, &[4]))
             }
+            "CustomResourceDefinition" => Spec::Definition {
+                versions: repeated(spec, 7).map(|version| text(version, &[1])).collect(),
+                is_namespaced: text(spec, &[4]) == "Namespaced",
+            },
             "PersistentVolumeClaim" => Spec::Claim { volume: text(spec, &[3]) },
             "PersistentVolume" => volume(text(spec, &[4, 4]), &text(spec, &[5])),
             _ => Spec::Other,
@@ -130,17 +150,27 @@ impl Object {
             lists_pods: labels.any(|label| is_of_pods(&text(label, &[1]), &text(label, &[2]))),
             kind,
             spec,
+            ..Self::default()
         })
     }
 
     fn of_json(value: &[u8]) -> Option<Self> {
         let Json { api_version, kind, metadata } = serde_json::from_slice(value).ok()?;
         let is_core = api_version == "v1";
-        let whole: Value = if is_core { serde_json::from_slice(value).ok()? } else { Value::Null };
+        let is_definition = api_version.starts_with("apiextensions.k8s.io/");
+        let whole: Value = if is_core || is_definition {
+            serde_json::from_slice(value).ok()?
+        } else {
+            Value::Null
+        };
         let spec = &whole["spec"];
         let string = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let list = |name: &str| spec[name].as_array().into_iter().flatten();
         let spec = match kind.as_str() {
+            _ if is_definition => Spec::Definition {
+                versions: list("versions").map(|version| string(&version["name"])).collect(),
+                is_namespaced: spec["scope"] == "Namespaced",
+            },
             "Service" if is_core => {
                 let ports = list("ports").map(|port| &port["nodePort"]);
                 let ports = ports.chain([&spec["healthCheckNodePort"]]).filter_map(Value::as_u64);
@@ -159,6 +189,8 @@ impl Object {
         let mut labels = metadata.labels.iter().flatten();
         Some(Self {
             lists_pods: labels.any(|(name, value)| is_of_pods(name, value)),
+            version: api_version.rsplit('/').next().unwrap_or_default().to_owned(),
+            encryption: String::new(),
             uid: metadata.uid,
             is_terminating: metadata.deletion_timestamp.is_some(),
             owners: metadata.owner_references.unwrap_or_default(),
@@ -166,6 +198,13 @@ impl Object {
             spec,
         })
     }
+}
+
+/// The provider and the name of the key, such as `aescbc:v1:key1`; empty for a value without encryption.
+pub(super) fn encryption_of(value: &[u8]) -> String {
+    let header = value.strip_prefix(ENCRYPTED).unwrap_or_default();
+    let parts = header[..header.len().min(ENCRYPTION_BYTES_MAX)].split(|byte| *byte == b':');
+    parts.take(3).map(readable::escape).collect::<Vec<_>>().join(":")
 }
 
 fn service<'a>(

@@ -130,14 +130,16 @@ pub(crate) fn stages(registry: &Registry, candidates: &[Candidate]) -> Vec<Stage
 
 fn needs<'a>(registry: &Registry, candidates: &'a [Candidate]) -> Vec<Needs> {
     let all = || candidates.iter().enumerate();
-    let by_key: BTreeMap<&[u8], usize> = all().map(|(index, one)| (&one.key[..], index)).collect();
+    let by_key: BTreeMap<&[u8], usize> =
+        all().map(|(index, candidate)| (&candidate.key[..], index)).collect();
     let by_uid: BTreeMap<&str, usize> =
-        all().map(|(index, one)| (&*one.object.uid, index)).collect();
+        all().map(|(index, candidate)| (&*candidate.object.uid, index)).collect();
     // Their UIDs are unknown, so a reference to one is recognised by the name.
-    let name_of =
-        |(index, one): (usize, &'a Candidate)| Some((registry.place(&one.key)?.name, index));
+    let name_of = |(index, candidate): (usize, &'a Candidate)| {
+        Some((registry.place(&candidate.key)?.name, index))
+    };
     let encrypted: BTreeSet<(&str, usize)> =
-        all().filter(|(_, one)| one.object.is_opaque()).filter_map(name_of).collect();
+        all().filter(|(_, candidate)| candidate.object.is_opaque()).filter_map(name_of).collect();
     let definition = |candidate: &Candidate| {
         let key = registry.definition_of(&registry.place(&candidate.key)?)?;
         by_key.get(&key[..]).copied()

@@ -17,6 +17,24 @@ const DEFINITIONS: &str = "customresourcedefinitions";
 /// The built-in types whose keys have a group.
 const BUILT_IN_GROUPS: [&str; 2] = [DEFINITIONS_GROUP, "apiregistration.k8s.io"];
 
+/// Those of kubectl that people type most.
+const SHORT_NAMES: [(&str, &str); 14] = [
+    ("cj", "cronjobs"),
+    ("cm", "configmaps"),
+    ("crd", DEFINITIONS),
+    ("deploy", "deployments"),
+    ("ds", "daemonsets"),
+    ("ing", "ingresses"),
+    ("netpol", "networkpolicies"),
+    ("ns", "namespaces"),
+    ("pv", "persistentvolumes"),
+    ("pvc", "persistentvolumeclaims"),
+    ("rs", "replicasets"),
+    ("sa", "serviceaccounts"),
+    ("sts", "statefulsets"),
+    ("svc", "services"),
+];
+
 /// The `--etcd-prefix`, with a slash at each end.
 #[derive(Debug, Clone)]
 pub(crate) struct Registry(String);
@@ -130,7 +148,11 @@ impl Place<'_> {
             return group == self.group && resource == self.resource;
         }
         let is_built_in = !group.contains('.') || group.ends_with(".k8s.io");
-        is_built_in && matches!(self.resource.strip_prefix(resource), Some("" | "s" | "es"))
+        let plural = resource.strip_suffix('y').map(|stem| format!("{stem}ies"));
+        let is_same = matches!(self.resource.strip_prefix(resource), Some("" | "s" | "es"))
+            || plural.as_deref() == Some(self.resource)
+            || SHORT_NAMES.contains(&(resource, self.resource));
+        is_built_in && is_same
     }
 
     /// Whether the plural of this type is similar to a kind, as `policies` is to `Policy`.
@@ -172,7 +194,8 @@ mod tests {
             ("services/specs/a/b", "services a/b", &["services", "service"][..]),
             ("minions/n", "nodes n", &["nodes"]),
             ("ingress/a/b", "ingresses a/b", &["ingress", "ingresses.networking.k8s.io"]),
-            ("deployments/a/b", "deployments a/b", &["deployments.apps"]),
+            ("deployments/a/b", "deployments a/b", &["deployments.apps", "deploy"]),
+            ("networkpolicies/a/b", "networkpolicies a/b", &["networkpolicy"]),
             ("example.com/services/a/b", "services.example.com a/b", &["services.example.com"]),
         ] {
             let key = registry.key(path);

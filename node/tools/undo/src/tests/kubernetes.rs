@@ -78,7 +78,12 @@ fn a_namespace_returns_last_and_from_before_its_deletion() {
         &[&format!("from revision {before}"), "+ Deployment shop/web", "! Pod shop/bare"],
     );
     let text = undo(&store, &middle).text("undo");
-    assert!(text.ends_with("To undo this:\n  kubectl delete namespaces shop\n"), "{text}");
+    assert!(
+        text.ends_with(
+            "To undo this:\n  kubectl --context=CONTEXT_OF_THESE_OBJECTS delete namespaces shop\n"
+        ),
+        "{text}"
+    );
     assert_eq!(*store.log.borrow(), ["account token web web-1", "1s", "leaf shop", "1s"]);
     let mut expected = store.values(before);
     expected.retain(|key, _| !key.contains("pods") && !key.contains("shop-2"));
@@ -133,7 +138,11 @@ fn an_object_returns_only_when_its_deletion_has_ended_and_with_its_owner() {
         &["oldest available revision: 1 key", "owner is gone"],
     );
     store.compacted.set(0);
-    undo(&store, &late);
+    let text = undo(&store, &late).text("undo");
+    assert_has(
+        &text,
+        &["Restart kube-controller-manager", "delete --namespace=shop deployments web"],
+    );
     assert_eq!(store.values(0), store.values(before));
 }
 
@@ -252,4 +261,59 @@ fn encrypted_objects_come_after_their_possible_owners_and_before_their_dependent
         *store.log.borrow(),
         ["owner web web-1", "1s", "owned", "1s", "older newer shop", "1s"]
     );
+}
+
+#[test]
+fn values_that_the_api_server_may_not_read_do_not_return() {
+    let store = Store::default();
+    let define = |version: &str| {
+        let spec = json!({"scope": "Cluster", "versions": [{"name": version}]});
+        let definition = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+            "metadata": {"uid": "same"}, "spec": spec});
+        store.put(&format!("/registry/{DEFINITION}"), &definition.to_string())
+    };
+    let encrypt = |path: &str, key: &str| {
+        store.put(&format!("/registry/{path}"), &format!("k8s:enc:aescbc:v1:{key}:x"))
+    };
+    define("v1");
+    plain(&store, "example.com/widgets/old", "Widget");
+    encrypt("secrets/a/rotated", "first");
+    encrypt("secrets/a/current", "second");
+    let before = plain(&store, "secrets/a/plain", "Secret");
+    store.delete_prefix("/registry/secrets/");
+    delete(&store, "example.com/widgets/old");
+    define("v2");
+    encrypt("secrets/b/other", "second");
+    let line = format!("--prefix=/registry/ --revision={before} --overwritten");
+    assert_has(
+        &plan(&store, &line).to_string(),
+        &[
+            "will return: 1 key (1 secrets) + secrets a/current",
+            "! Secret a/plain (not encrypted) ! secrets a/rotated (aescbc:v1:first)",
+            "widgets.example.com (the current one has more versions",
+            "! Widget old (the definition has no version v1)",
+        ],
+    );
+    assert_eq!(plan(&store, &format!("{line} --accept-old-encryption")).writes(), 3);
+}
+
+#[test]
+fn an_address_that_is_given_away_during_the_prompt_stops_the_writes() {
+    let store = Store::default();
+    let service = |name: &str| {
+        create(
+            &store,
+            &format!("services/specs/shop/{name}"),
+            "Service",
+            &[],
+            json!({"clusterIP": "10.0.0.1"}),
+        )
+    };
+    let line = format!("--resource=svc --revision={}", service("old"));
+    delete(&store, "services/specs/shop/old");
+    let plan = plan(&store, &line);
+    let last = service("new");
+    let outcome = plan.write(&super::parse(&line).1, &store, &store, 20);
+    assert_has(&outcome.failure.unwrap().to_string(), &["Service shop/new has its address"]);
+    assert_eq!(store.revision(), last);
 }

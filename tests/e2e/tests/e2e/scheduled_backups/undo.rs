@@ -72,7 +72,12 @@ fn a_deletion_is_found_and_undone_with_quorate_and_each_etcd() {
                 line.filter(|line| line.contains("Z  127.0.0.1:")).map(drop).ok_or(list.clone())
             });
         }
+        assert!(!done.contains("quota is unknown"), "{done}");
+        let late = site.path("late.db").display().to_string();
+        etcdctl.ok(&["snapshot", "save", &late]);
         compact(&cluster);
+        let list = site.ok(&["undo", ORDERS, "--snapshot-file", &late]);
+        assert!(list.contains("late.db --revision=11"), "{list}");
         site.fails(&["undo", ORDERS, "--revision=11"], 1, "--snapshot-file");
         site.ok(&["undo", ORDERS, "--snapshot-file", &snapshot, "--overwritten", "--yes"]);
         assert_eq!(orders(&cluster), before);
@@ -172,4 +177,36 @@ fn a_full_store_and_a_missing_permission_are_explained() {
     assert!(site.ok(&undo("--name=/orders/1")).contains("Done: 1 key"));
     let keys = etcdctl.flag("--user", "root:secret").ok(&["get", "--prefix", "--keys-only", "/"]);
     assert_eq!(keys.trim(), "/orders/1");
+}
+
+#[test]
+fn an_undo_stops_before_the_quota() {
+    let spec = Spec::of(Kind::Etcd, 1).flag("--quota-backend-bytes=23000000");
+    let Some(cluster) = Cluster::start(&spec) else {
+        return report_skipped_test("undo", "etcd is missing; run `make tools`");
+    };
+    // Such a value takes a whole page, which is twice its size.
+    let mut bench = std::process::Command::new(testkit::quorate());
+    bench.args([
+        "bench",
+        "put",
+        "--total=3000",
+        "--key-space-size=3000",
+        "--sequential-keys",
+        "--val-size=2100",
+    ]);
+    assert!(
+        bench
+            .args(["--clients=50", "--endpoints", &cluster.members[0].client_url])
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
+    let etcdctl = cluster.etcdctl();
+    etcdctl.ok(&["del", "--from-key", ""]);
+    let undo = ["undo", "--prefix=", "--revision=3001", "--yes"];
+    without_store(&cluster).fails(&undo, 1, "too full for the rest");
+    etcdctl.ok(&["put", "other", "clients go on"]);
+    assert_eq!(etcdctl.ok(&["alarm", "list"]), "");
 }
