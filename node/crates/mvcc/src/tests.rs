@@ -553,7 +553,7 @@ fn a_compaction_does_not_change_a_listing_that_is_not_sent_yet() {
 #[test]
 fn a_listing_that_a_compaction_passes_is_metered_once() {
     use std::cell::{Cell, RefCell};
-    /// Counts pairs, and compacts at the first.
+    /// Counts bytes, and compacts at the first pair.
     struct Compacting(RefCell<Fixture>, Cell<usize>);
     impl std::fmt::Debug for Compacting {
         fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -561,8 +561,8 @@ fn a_listing_that_a_compaction_passes_is_metered_once() {
         }
     }
     impl Meter for Compacting {
-        fn count(&self, _: usize) -> bool {
-            self.1.set(self.1.get() + 1);
+        fn count(&self, bytes: usize) -> bool {
+            self.1.set(self.1.get() + bytes);
             let mut store = self.0.borrow_mut();
             if store.mvcc.compact_revision() <= 0 {
                 let last = store.put("00000", "new");
@@ -583,7 +583,8 @@ fn a_listing_that_a_compaction_passes_is_metered_once() {
     let options =
         RangeOptions { key: b"\0", end: b"\0", meter: Some(&meter), ..Default::default() };
     let (_, revision) = mvcc.list(&options).unwrap();
-    assert_eq!((revision, meter.1.get()), (5002, 5000));
+    let bytes = 5000 * (size_of::<KeyValue>() + "00000".len()) + 4999 + "new".len();
+    assert_eq!((revision, meter.1.get()), (5002, bytes));
 }
 
 #[test]
