@@ -64,7 +64,6 @@ fn overview() -> String {
 
 Usage: quorate [FLAGS]          Run a member, with etcd's flags and variables
        quorate COMMAND [FLAGS]  Run a command; quorate --version shows versions
-
 Commands:
 {commands}"
     )
@@ -87,8 +86,8 @@ mod tests {
         let mut names = Vec::new();
         for command in definition::program().get_subcommands() {
             let name = command.get_name();
-            // The cases of `bench` would fill the screen.
-            if name == "bench" || !command.has_subcommands() {
+            // The cases of `bench` and `service` would fill the screen.
+            if ["bench", "service"].contains(&name) || !command.has_subcommands() {
                 names.push(name.to_owned());
             } else {
                 let inner = command.get_subcommands();
