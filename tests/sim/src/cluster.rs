@@ -76,6 +76,8 @@ pub(crate) struct Damage {
     pub is_pending: bool,
     /// Its process has lost files, or has logged that it gives up.
     pub may_exit: bool,
+    /// Its process has logged a repair.
+    pub is_repaired: bool,
     /// The inodes of the damaged files.
     files: BTreeSet<u64>,
 }

@@ -90,6 +90,7 @@ pub(crate) async fn start_after(world: Rc<World>, machine: MachineId, us: u64) {
     node.started_us = Some(world.now_us());
     node.has_disk_errors = has_disk_errors;
     node.damage.may_exit = false;
+    node.damage.is_repaired = false;
     node.known_change = world.properties.borrow().logs.last_change_but_one(machine);
     world.headline(format_args!("n{machine} starts"));
     let command = command(&world, machine);
@@ -191,6 +192,7 @@ pub(crate) fn on_log_line(world: &World, machine: MachineId, line: &str) {
         node.damage.begin(None);
         node.damage.may_exit |= has_any(EXIT_LINES);
     }
+    node.damage.is_repaired |= message.starts_with("\"repaired the database");
     if message.starts_with("\"switched to configuration") {
         node.logged_members = ["incoming: Configuration { voters: {", " learners: {"]
             .map(|before| numbers_after(message, before));

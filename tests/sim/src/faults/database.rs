@@ -114,7 +114,13 @@ pub(super) fn inflict(
     world.headline(format_args!("fault: {damage:?} in the database of n{machine} at {offsets:?}"));
     world.reach("database damaged");
     world.counters.borrow_mut().faults += 1;
-    world.cluster.borrow_mut().node(machine).damage.begin(Some(file.inode));
+    {
+        let mut cluster = world.cluster.borrow_mut();
+        let damage = &mut cluster.node(machine).damage;
+        // A start that has just repaired the file exits if it is damaged again, and the next one repairs it.
+        damage.may_exit |= damage.is_repaired && damage.is_pending;
+        damage.begin(Some(file.inode));
+    }
     let undo: Vec<Patch> =
         patches.iter().map(|patch| apply(world, machine, &mut file, patch)).collect();
     if matches!(damage, Damage::OldRecords) && world.one_in(2) {
