@@ -11,7 +11,7 @@ use readable::escape;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::store::{Store, end_of};
+use crate::store::Store;
 
 /// Entries of one page. A page is shorter if it takes longer than [`LIST_TIME`].
 const ENTRIES_MAX: usize = 500;
@@ -49,7 +49,7 @@ pub(crate) async fn list(store: &Store, prefix: &[u8], from: &[u8], at: i64) -> 
                     entry["keys_now"] = count(store, folder, 0).await?.into();
                 }
                 entries.push(entry);
-                next = Some(end_of(folder));
+                next = Some(api::prefix_end(folder));
                 limit = LIMIT_FIRST;
                 break;
             }
@@ -88,7 +88,7 @@ async fn count(store: &Store, prefix: &[u8], revision: i64) -> Result<i64> {
 fn keys_from(from: &[u8], prefix: &[u8], revision: i64) -> pb::RangeRequest {
     pb::RangeRequest {
         key: from.max(&[0]).to_vec().into(),
-        range_end: end_of(prefix).into(),
+        range_end: api::prefix_end(prefix).into(),
         revision,
         keys_only: true,
         ..Default::default()

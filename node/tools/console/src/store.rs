@@ -138,15 +138,7 @@ impl Keys {
     pub(crate) fn bounds(&self) -> (Vec<u8>, Vec<u8>) {
         match self {
             Keys::One(key) => (key.clone(), Vec::new()),
-            Keys::Prefix(prefix) => (prefix.as_slice().max(&[0]).to_vec(), end_of(prefix)),
+            Keys::Prefix(prefix) => (prefix.as_slice().max(&[0]).to_vec(), api::prefix_end(prefix)),
         }
-    }
-}
-
-/// The first key after all with this prefix; a zero byte if there is none.
-pub(crate) fn end_of(prefix: &[u8]) -> Vec<u8> {
-    match prefix.iter().rposition(|byte| *byte < 0xff) {
-        Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
-        None => vec![0],
     }
 }

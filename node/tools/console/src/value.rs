@@ -66,7 +66,7 @@ pub(crate) fn describe(pair: &KeyValue, base: Option<&KeyValue>, view: &View) ->
     value
 }
 
-/// The difference in the first format that fits both values and tells them apart. Indented JSON, for
+/// The difference in the first format that fits both values and in which they differ. Indented JSON, for
 /// example, hides a change of white space; hex hides nothing.
 fn compare(old: &KeyValue, new: &KeyValue, formats: &[&str]) -> Value {
     let differing = formats.iter().find_map(|format| {
