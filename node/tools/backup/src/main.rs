@@ -165,19 +165,14 @@ fn run(command: Command, listen: Option<SocketAddr>) -> Result<String> {
     tls::install_for_libraries();
     let runtime = replica::runtime()?;
     let _entered = runtime.enter();
-    // It has its own handlers of signals, and a progress bar.
-    if let Command::Undo(flags) = &command {
-        return undo::run(flags);
+    // An undo has its own handlers of signals.
+    if !matches!(command, Command::Undo(_)) {
+        exit_on_sigterm()?;
     }
-    // The first process of a container ignores signals that it does not handle.
-    let mut terminate = signal(SignalKind::terminate()).context("cannot handle SIGTERM")?;
-    tokio::spawn(async move {
-        terminate.recv().await;
-        eprintln!("error: terminated by SIGTERM");
-        std::process::exit(TERMINATED);
-    });
     let progress = Progress::default();
-    if let Some(address) = listen.filter(|_| !matches!(command, Command::Schedule(_))) {
+    if let Some(address) =
+        listen.filter(|_| !matches!(command, Command::Schedule(_) | Command::Undo(_)))
+    {
         progress.serve(address)?;
     }
     match command {
@@ -191,6 +186,17 @@ fn run(command: Command, listen: Option<SocketAddr>) -> Result<String> {
         Command::Undo(flags) => undo::run(&flags),
         Command::Idle { seconds } => Ok(undo::idle(seconds)),
     }
+}
+
+/// The first process of a container ignores signals that it does not handle.
+fn exit_on_sigterm() -> Result<()> {
+    let mut terminate = signal(SignalKind::terminate()).context("cannot handle SIGTERM")?;
+    tokio::spawn(async move {
+        terminate.recv().await;
+        eprintln!("error: terminated by SIGTERM");
+        std::process::exit(TERMINATED);
+    });
+    Ok(())
 }
 
 /// The library creates the files of a volume with the default mode. The group keeps its access,
