@@ -57,6 +57,22 @@ pub fn unescape(text: &str) -> Vec<u8> {
     bytes
 }
 
+/// Words as a line for a POSIX shell, in printable characters: a control character would act when it is
+/// pasted. Of a flag, only the value is quoted.
+pub fn command_line(words: &[String]) -> String {
+    let quote = |word: &String| {
+        let word = printable(word);
+        let flag = word.split_once('=').map(|(flag, _)| flag).filter(|flag| {
+            flag.starts_with("--")
+                && flag.bytes().all(|byte| byte == b'-' || byte.is_ascii_lowercase())
+        });
+        let (flag, value) = word.split_at(flag.map_or(0, |flag| flag.len() + 1));
+        // Only a zero byte cannot be quoted, and that is not printable.
+        format!("{flag}{}", shlex::try_quote(value).unwrap_or_default())
+    };
+    words.iter().map(quote).collect::<Vec<_>>().join(" ")
+}
+
 /// A size as etcd logs it: `20 kB`, `2.1 GB`.
 pub fn size(bytes: u64) -> String {
     if bytes < 10 {

@@ -159,7 +159,7 @@ fn plan(
         let listing = past.deletions_in_copy(scope)?;
         if !listing.bursts.is_empty() {
             progress.end();
-            let source = ::undo::quote(&[format!("--snapshot-file={}", file.display())]);
+            let source = readable::command_line(&[format!("--snapshot-file={}", file.display())]);
             print(&(listing.text(&format!("{command} {source}")) + "\n"))?;
         }
     }

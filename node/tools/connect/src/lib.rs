@@ -4,6 +4,7 @@
 //!   Flags + Variables ─ resolve ─▶ Target ─ open ─▶ Link      one member; logs in and renews the token
 //!                                    └────────────▶ Session   any member, also from the member list
 //!   client::Error ─▶ Failure: what was seen, its Cause, and what to do
+//!   Replay: the past events of some keys, from a watch
 //! ```
 //!
 //! All links of a target share one token. Only the given endpoints receive the password, and another
@@ -17,6 +18,7 @@ mod flags;
 mod link;
 mod login;
 mod prompt;
+mod replay;
 mod resolve;
 mod session;
 mod srv;
@@ -28,6 +30,7 @@ pub use failure::{Cause, Failure, summarize};
 pub use flags::{Flags, Milliseconds, TlsFlags, milliseconds};
 pub use link::Link;
 pub use login::has_tls;
+pub use replay::{Replay, ReplayError, Step};
 pub use resolve::{Defaults, with_password};
 pub use session::Session;
 pub use target::{Target, within};

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use api::mvccpb::event::EventType;
+use connect::Step;
 use readable::escape;
 use serde_json::{Value, json};
 
-use crate::replay::{Step, TooLarge, Wanted, replay};
+use crate::replay::{Wanted, is_too_large, replay};
 use crate::store::{Keys, Store};
 
 /// Of more changes, the latest are returned.
@@ -49,7 +50,7 @@ pub(crate) async fn since(store: &Store, prefix: &[u8], after: i64) -> Result<Va
         if bytes < BYTES_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
     match tokio::time::timeout(TIME_MAX, events).await {
-        Ok(Err(error)) if !error.is::<TooLarge>() => return Err(error),
+        Ok(Err(error)) if !is_too_large(&error) => return Err(error),
         _ => {}
     }
     let newest = latest.front().map_or(until, |(pair, _)| pair.mod_revision);

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use api::etcdserverpb::watch_create_request::FilterType;
+use connect::Step;
 use parking_lot::Mutex;
 use readable::escape;
 use serde_json::{Value, json};
@@ -18,7 +19,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use crate::deletions::{Burst, Deletions, bursts};
-use crate::replay::{Step, TooLarge, Wanted, replay};
+use crate::replay::{Wanted, is_too_large, replay};
 use crate::store::{Compacted, Keys, Store};
 use crate::undo::Undo;
 
@@ -214,7 +215,7 @@ async fn catch_up(store: Store, keys: Keys, state: Arc<Mutex<State>>) {
     });
     let late = |_| Err(anyhow!("the member has not sent its history within {WATCH_TIME_MAX:?}"));
     let error = timeout(WATCH_TIME_MAX, events).await.unwrap_or_else(late).err();
-    let is_too_large = error.as_ref().is_some_and(|error| error.is::<TooLarge>());
+    let is_too_large = error.as_ref().is_some_and(is_too_large);
     let pause = if is_too_large { TOO_LARGE_PAUSE } else { WAIT + began.elapsed() * PAUSE_FACTOR };
     let next = Instant::now() + pause;
     let mut state = state.lock();

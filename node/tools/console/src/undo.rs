@@ -1,10 +1,10 @@
 //! The command line that brings keys back. The console only shows it.
 
-use readable::{escape, printable};
+use readable::{command_line, escape};
 
 use crate::store::Keys;
 
-const PROGRAM: &str = "quorate-backup undo";
+const PROGRAM: &str = "quorate-backup";
 
 /// The words before the keys: the program, and how it reaches this cluster.
 pub(crate) struct Undo(Vec<String>);
@@ -12,7 +12,7 @@ pub(crate) struct Undo(Vec<String>);
 impl Undo {
     /// Repeats the connection flags of the console, without a password or a token.
     pub(crate) fn new(flags: &connect::Flags, endpoints: &[String]) -> Undo {
-        let mut words = vec![PROGRAM.to_owned()];
+        let mut words = vec![PROGRAM.to_owned(), "undo".to_owned()];
         words.push(flag("endpoints", &endpoints.join(",")));
         let files = [
             ("cacert", &flags.tls.cacert),
@@ -40,17 +40,18 @@ impl Undo {
             let cluster = service?.strip_suffix("-peers")?;
             (pod?.starts_with(cluster) && svc? == "svc").then_some((cluster, namespace?))
         })?;
-        let [cluster, namespace] = [cluster, namespace].map(quote);
-        Some(Undo(vec![format!("kubectl quorate undo {cluster} -n {namespace}")]))
+        Some(Undo(
+            ["kubectl", "quorate", "undo", cluster, "-n", namespace].map(str::to_owned).into(),
+        ))
     }
 
     /// The command that restores the keys as they were at a revision.
     pub(crate) fn command(&self, keys: &Keys, revision: i64, is_overwritten: bool) -> String {
         let kind = if matches!(keys, Keys::One(_)) { "name" } else { "prefix" };
         // The command reads `\xNN` as a byte, so every key can be written for every shell.
-        let selection = flag(kind, &escape(keys.name()));
-        let overwritten = if is_overwritten { " --overwritten" } else { "" };
-        format!("{} {selection} --revision={revision}{overwritten}", self.0.join(" "))
+        let mut words = vec![flag(kind, &escape(keys.name())), format!("--revision={revision}")];
+        words.extend(is_overwritten.then(|| "--overwritten".to_owned()));
+        self.with(&words)
     }
 
     /// For the key of a Namespace of Kubernetes, the command that lists the deletions in it.
@@ -59,7 +60,11 @@ impl Undo {
         let name = str::from_utf8(key.strip_prefix(b"/registry/namespaces/")?).ok()?;
         // For the plugin, `--namespace` is that of the cluster.
         let kind = if self.0.first()? == PROGRAM { "namespace" } else { "of-namespace" };
-        Some(format!("{} {}", self.0.join(" "), flag(kind, name)))
+        Some(self.with(&[flag(kind, name)]))
+    }
+
+    fn with(&self, words: &[String]) -> String {
+        command_line(&[&self.0, words].concat())
     }
 }
 
@@ -72,13 +77,7 @@ fn user(flags: &connect::Flags) -> Option<&str> {
 }
 
 fn flag(name: &str, value: &str) -> String {
-    format!("--{name}={}", quote(value))
-}
-
-/// One word for a POSIX shell, in printable characters: a control character would act when it is pasted.
-fn quote(text: &str) -> String {
-    // Only a zero byte cannot be quoted, and that is not printable.
-    shlex::try_quote(&printable(text)).unwrap_or_default().into_owned()
+    format!("--{name}={value}")
 }
 
 #[cfg(test)]
@@ -90,8 +89,12 @@ mod tests {
         let all: Vec<u8> = (0..=255).collect();
         let special = "a b  'c' \"d\" $(echo e) `f` \\x41 ! * ~ é;#".as_bytes();
         for key in [special, b"", &all] {
-            let line = Undo(vec!["printf %s".to_owned()]).command(&Keys::One(key.into()), 7, false);
-            assert_eq!(printable(&line), line);
+            let line = Undo(vec!["printf".to_owned(), "%s".to_owned()]).command(
+                &Keys::One(key.into()),
+                7,
+                false,
+            );
+            assert_eq!(readable::printable(&line), line);
             let output = std::process::Command::new("sh").args(["-c", &line]).output().unwrap();
             let passed = readable::unescape(str::from_utf8(&output.stdout).unwrap());
             assert_eq!(passed, [b"--name=", key, b"--revision=7"].concat(), "{line}");

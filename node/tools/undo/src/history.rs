@@ -7,12 +7,13 @@ use anyhow::{Result, ensure};
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 
+use crate::unread::Unread;
+
 /// The limit of a page adapts, so that it has about this size.
 const PAGE_BYTES: usize = 4 << 20;
 /// The limit of the first page, since values may have megabytes.
 const PAGE_KEYS_FIRST: usize = 16;
-/// Bounds a page in which large values follow small ones. etcd counts the rest of the range for each
-/// page, so smaller ones would be slow.
+/// Bounds a page in which large values follow small ones.
 const PAGE_KEYS_MAX: usize = 500;
 
 /// A cluster, or the database of a backup.
@@ -96,7 +97,7 @@ impl<'a> View<'a> {
     pub(crate) fn cursor(self, range: &KeyRange) -> Cursor<'a> {
         Cursor {
             view: self,
-            unread: Some(range.clone()),
+            unread: Unread::new(range.clone()),
             pairs: VecDeque::new(),
             limit: PAGE_KEYS_FIRST,
         }
@@ -106,7 +107,7 @@ impl<'a> View<'a> {
 /// The keys of a range in order, with one page in memory.
 pub(crate) struct Cursor<'a> {
     view: View<'a>,
-    unread: Option<KeyRange>,
+    unread: Unread,
     pairs: VecDeque<KeyValue>,
     limit: usize,
 }
@@ -118,19 +119,19 @@ impl Cursor<'_> {
     }
 
     pub(crate) fn peek(&mut self) -> Result<Option<&KeyValue>> {
-        if self.pairs.is_empty()
-            && let Some(range) = self.unread.take()
+        while self.pairs.is_empty()
+            && let Some(range) = self.unread.next_range()
         {
-            let Page { pairs, has_more } =
-                self.view.history.page(&range, self.view.revision, self.limit)?;
-            if let Some(last) = pairs.last().filter(|_| has_more) {
+            let page = self.view.history.page(&range, self.view.revision, self.limit)?;
+            let pairs = &page.pairs;
+            if let Some(last) = pairs.last() {
                 ensure!(last.key >= range.start, "the keys of a range are not in order");
-                self.unread = Some(range.after(&last.key));
+                let bytes: usize = pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
+                let fitting = pairs.len() * PAGE_BYTES / bytes.max(1);
+                self.limit = fitting.clamp(1, PAGE_KEYS_MAX.min(4 * self.limit));
             }
-            let bytes: usize = pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
-            let fitting = pairs.len() * PAGE_BYTES / bytes.max(1);
-            self.limit = fitting.clamp(1, PAGE_KEYS_MAX.min(4 * self.limit));
-            self.pairs = pairs.into();
+            self.unread.pass(&range, &page);
+            self.pairs = page.pairs.into();
         }
         Ok(self.pairs.front())
     }

@@ -24,12 +24,13 @@ mod spool;
 mod summary;
 #[cfg(test)]
 mod tests;
+mod unread;
 mod write;
 
 pub use bursts::Bursts;
 pub use history::{Compacted, History, KeyRange, Page, View, contradicts};
 pub use listing::{Burst, Listing};
 pub use plan::{Plan, Planner};
-pub use request::{Request, Since, parse_time, quote};
+pub use request::{Request, Since, parse_time};
 pub use scope::Scope;
 pub use write::{Answer, Outcome, Writer};

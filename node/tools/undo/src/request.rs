@@ -1,6 +1,5 @@
 //! The flags that `quorate-backup undo` and `kubectl quorate undo` share.
 
-use std::borrow::Cow;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 
@@ -169,21 +168,6 @@ fn with_values<const N: usize>(flags: [(&str, Option<String>); N]) -> Vec<String
     flags.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?))).collect()
 }
 
-/// Words as a line for a shell. Only the value of a flag is quoted.
-pub fn quote(words: &[String]) -> String {
-    let quote_word = |word: &String| {
-        let word = readable::printable(word);
-        let flag = word.split_once('=').map(|(flag, _)| flag).filter(|flag| {
-            flag.starts_with("--")
-                && flag.bytes().all(|byte| byte == b'-' || byte.is_ascii_lowercase())
-        });
-        let (flag, value) = word.split_at(flag.map_or(0, |flag| flag.len() + 1));
-        // Only a NUL fails, and that is escaped.
-        format!("{flag}{}", shlex::try_quote(value).unwrap_or(Cow::Borrowed("''")))
-    };
-    words.iter().map(quote_word).collect::<Vec<_>>().join(" ")
-}
-
 /// A time with an offset.
 ///
 /// # Errors
@@ -228,7 +212,7 @@ mod tests {
     fn a_printed_command_selects_the_same_key() {
         let typed = std::ffi::OsStr::from_bytes(b"--name=a b'$(x)\x1b\xff\\x00\\");
         let request = Flags::parse_from([std::ffi::OsStr::new("undo"), typed]).request;
-        let line = quote(&request.scope_arguments());
+        let line = readable::command_line(&request.scope_arguments());
         assert!(!line.contains('\x1b'), "{line}");
         let words = shlex::split(&format!("undo {line}")).unwrap();
         for request in [request, Flags::parse_from(words).request] {

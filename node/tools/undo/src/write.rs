@@ -22,7 +22,6 @@ use crate::kubernetes::Object;
 use crate::kubernetes::checks::{Candidate, address_conflicts};
 use crate::kubernetes::order::WATCH_DELAY;
 use crate::plan::{Plan, add_line};
-use crate::request::quote;
 use crate::revisions::Revisions;
 use crate::scope::Scope;
 use crate::spool::Change;
@@ -415,8 +414,11 @@ impl Outcome {
             let mut words = vec!["delete".to_owned()];
             words.extend(namespace.iter().map(|name| format!("--namespace={name}")));
             words.extend([type_name].into_iter().chain(names).cloned());
-            let _ =
-                writeln!(text, "  kubectl --context=CONTEXT_OF_THESE_OBJECTS {}", quote(&words));
+            let _ = writeln!(
+                text,
+                "  kubectl --context=CONTEXT_OF_THESE_OBJECTS {}",
+                readable::command_line(&words)
+            );
         }
         if self.is_revert {
             if self.revisions.ranges() > 1 {

@@ -7,7 +7,7 @@ use std::io::IsTerminal as _;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use ::undo::{Listing, Request, quote};
+use ::undo::{Listing, Request};
 use anyhow::{Context as _, Result, bail, ensure};
 use audit_search::Query;
 use clap::Args;
@@ -179,7 +179,7 @@ fn shown_command(flags: &Flags) -> String {
     );
     words.extend(flags.without_backups.then(|| "--without-backups".to_owned()));
     words.extend(flags.request.scope_arguments());
-    quote(&words)
+    readable::command_line(&words)
 }
 
 fn add_callers(kubectl: &Kubectl, members: &[Member], listing: &mut Listing) {

@@ -20,7 +20,7 @@ const DROPPED_SWITCHES: [&str; 4] =
 /// The command line of this process with only the flags that select the cluster, the store and the keys.
 pub(super) fn without_action() -> String {
     let text = |word: std::ffi::OsString| escape_except(word.as_encoded_bytes(), &['\\']);
-    ::undo::quote(&kept(std::env::args_os().map(text)))
+    readable::command_line(&kept(std::env::args_os().map(text)))
 }
 
 fn kept(mut words: impl Iterator<Item = String>) -> Vec<String> {

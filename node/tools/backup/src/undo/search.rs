@@ -1,15 +1,13 @@
 //! Reads the recent events of a scope: from the archive, which has their times, and otherwise from the
 //! cluster's history.
 
-use std::time::{Duration, Instant};
+use std::ops::ControlFlow;
 
 use ::undo::{Bursts, Listing, Scope, Since};
-use anyhow::{Context as _, Result, bail, ensure};
-use api::etcdserverpb::watch_request::RequestUnion;
-use api::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
-use client::Error;
+use anyhow::{Context as _, Result};
+use api::etcdserverpb::WatchCreateRequest;
+use connect::{Replay, ReplayError, Step};
 use jiff::{SignedDuration, Timestamp};
-use replica::member::{STREAM_TIMEOUT, within};
 use replica::wait;
 
 use super::backups::{Archive, Backups, name_of};
@@ -22,9 +20,6 @@ use crate::progress::Progress;
 /// writes while it reads many old revisions.
 const REVISIONS: [i64; 2] = [10_000, 100_000];
 const AGE: SignedDuration = SignedDuration::from_hours(1);
-
-/// A silent watch is asked this often whether it has sent everything.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The notes name at most this many gaps.
 const GAPS_MAX: usize = 8;
@@ -169,65 +164,33 @@ impl Search<'_> {
     /// Ends at that revision, or at a compaction.
     fn watch(&mut self, last: i64) -> Result<()> {
         let mut connection = self.cluster.connection()?;
-        let mut stream = within(STREAM_TIMEOUT, connection.exchange("/etcdserverpb.Watch/Watch"))?;
         let range = self.scope.bounds();
-        let request = |request| WatchRequest { request_union: Some(request) };
-        // Without fragments, for which etcd needs minutes if a revision has many events.
-        stream.send(&request(RequestUnion::CreateRequest(WatchCreateRequest {
+        let watch = WatchCreateRequest {
             key: range.start,
             range_end: range.end,
             start_revision: self.next,
             ..WatchCreateRequest::default()
-        })))?;
-        let mut heard = Instant::now();
-        let mut is_created = false;
-        while self.next <= last {
-            let Ok(message) =
-                wait(async { tokio::time::timeout(PROGRESS_INTERVAL, stream.next()).await })
-            else {
-                ensure!(
-                    heard.elapsed() < STREAM_TIMEOUT,
-                    "the member has sent no event for {STREAM_TIMEOUT:?}; try another endpoint, or a later --since"
-                );
-                if is_created {
-                    stream
-                        .send(&request(RequestUnion::ProgressRequest(WatchProgressRequest {})))?;
+        };
+        let replay = Replay { watch, last, response_bytes_max: usize::MAX };
+        let result = wait(replay.run(&mut connection, |step| {
+            match step {
+                Step::Event(event) => {
+                    if event.kv.as_ref().is_some_and(|pair| pair.mod_revision <= last) {
+                        self.bursts.add(&event, None);
+                    }
                 }
-                continue;
-            };
-            let response: Option<WatchResponse> =
-                message.map_err(|error| self.cluster.explain(&error))?;
-            let response =
-                response.context("the member has ended the watch; run the command again")?;
-            heard = Instant::now();
-            is_created = true;
-            if response.compact_revision >= self.next {
-                self.oldest = response.compact_revision.saturating_add(1);
-                return Ok(());
+                Step::Reached(revision) => self.pass(revision.min(last)),
+                Step::Compacted(revision) => {
+                    self.oldest = revision.saturating_add(1);
+                    return ControlFlow::Break(());
+                }
             }
-            if response.canceled {
-                let error = Error::Status {
-                    code: api::Code::Canceled as u32,
-                    text: response.cancel_reason,
-                };
-                bail!(self.cluster.explain(&error));
-            }
-            let revision =
-                |event: &api::mvccpb::Event| event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
-            for event in response.events.iter().filter(|event| revision(event) <= last) {
-                self.bursts.add(event, None);
-            }
-            // A response without events shows that all events up to its revision were sent.
-            let sent = response
-                .events
-                .last()
-                .map(revision)
-                .or(response.header.map(|header| header.revision));
-            if let Some(sent) = sent.filter(|_| !response.created) {
-                self.pass(sent.min(last));
-            }
+            ControlFlow::Continue(())
+        }));
+        match result {
+            Err(ReplayError::Call(error)) => Err(self.cluster.explain(&error)),
+            other => Ok(other?),
         }
-        Ok(())
     }
 
     fn pass(&mut self, revision: i64) {
