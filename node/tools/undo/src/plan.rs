@@ -63,6 +63,8 @@ struct Draft<'a> {
     survivors: Survivors,
     leases: BTreeMap<i64, bool>,
     compared: u64,
+    /// The deleted objects that had an owner and do not return.
+    generated: usize,
 }
 
 /// One key in the last good state, at the revision of `--until`, and now.
@@ -115,7 +117,8 @@ impl Planner<'_> {
         };
         checks.run(&mut draft.plan.candidates, &draft.survivors)?;
         if !ignores_running_deletion {
-            draft.plan.backlog = backlog::remaining(&checks, &draft.plan.candidates)?;
+            draft.plan.backlog =
+                backlog::remaining(&checks, &draft.plan.candidates, draft.generated)?;
         }
         if let seconds @ 2.. = draft.plan.backlog.as_secs() {
             draft.plan.summary.notes.insert(format!(
@@ -185,6 +188,7 @@ impl<'a> Draft<'a> {
             survivors: Survivors::default(),
             leases: BTreeMap::new(),
             compared: 0,
+            generated: 0,
         })
     }
 
@@ -320,6 +324,7 @@ impl<'a> Draft<'a> {
         if is_pod && now.is_none() && object.owners.is_empty() && !object.is_opaque() {
             self.note(Fate::BarePod, &then, "");
         } else if is_pod || place.is_generated() || object.lists_pods || then.lease != 0 {
+            self.generated += usize::from(now.is_none() && !object.owners.is_empty());
             self.note(Fate::Generated, &then, "");
         } else if let Some(intact) = before_deletion(view, then.clone())? {
             if object.is_terminating && place.is_container() {

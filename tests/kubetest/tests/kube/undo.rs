@@ -4,6 +4,7 @@
 //! after a compaction from a backup and its archive.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,13 +41,27 @@ pub(crate) fn whole() {
         let mut world = World::start(program, 200, 100_000);
         let [history, backup] = world.delete_and_undo_twice();
         kubetest::figures::publish(&format!(
-            "undo of {} objects with {program}: {history:.1?} from the history, {backup:.1?} from a backup of 1 GB\n",
+            "undo of {} objects with {program}: from the history {history}; from a backup of 1 GB {backup}\n",
             world.uids.len()
         ));
         world
     });
     std::thread::sleep(Duration::from_secs(300));
     worlds.iter_mut().for_each(World::check);
+}
+
+/// The longest ones of the two commands.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Times {
+    without_wait: Duration,
+    /// For the garbage collector, because the command follows the deletion at once.
+    wait: Duration,
+}
+
+impl fmt::Display for Times {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.1?} and a wait of {:?}", self.without_wait, self.wait)
+    }
 }
 
 struct World {
@@ -113,8 +128,7 @@ impl World {
         world
     }
 
-    /// Returns the longest time of a command in each round.
-    fn delete_and_undo_twice(&mut self) -> [Duration; 2] {
+    fn delete_and_undo_twice(&mut self) -> [Times; 2] {
         [false, true].map(|compacts| {
             let is_done = AtomicBool::new(false);
             let bystanders =
@@ -146,7 +160,7 @@ impl World {
         })
     }
 
-    fn round(&self, compacts: bool) -> Duration {
+    fn round(&self, compacts: bool) -> Times {
         self.kubectl(&["delete", "--wait=false", "namespace/shop", "crd/gadgets.example.com"]);
         let held = ["get", "--namespace=shop", "configmaps", "--output=name"];
         eventually("the deletion", DEADLINE, || {
@@ -187,14 +201,19 @@ impl World {
             let start = Instant::now();
             let result =
                 backup(&self.cluster, "undo").args([scope, &revision, "--yes"]).output().unwrap();
+            let time = start.elapsed();
             let output = String::from_utf8([result.stdout, result.stderr].concat()).unwrap();
             println!("{output}");
             assert!(result.status.success());
             assert_eq!(output.contains("and its archive"), compacts, "{output}");
             assert!(output.contains("To undo this:\n  kubectl "), "{output}");
-            start.elapsed()
+            let wait = output.split_once("so the writes wait ").map(|(_, rest)| rest.split(' '));
+            let seconds = wait.map_or(0, |mut words| words.next().unwrap().parse().unwrap());
+            let wait = Duration::from_secs(seconds);
+            Times { without_wait: time - wait, wait }
         };
-        SCOPES.map(undo).into_iter().max().unwrap()
+        let [first, second] = SCOPES.map(undo);
+        Times { wait: first.wait.max(second.wait), ..first.max(second) }
     }
 
     /// The flag `--revision` of the last deletion of the whole scope.

@@ -225,18 +225,20 @@ fn dependents_wait_until_the_garbage_collector_can_have_finished() {
     let renew = || plain(&store, "leases/kube-system/apiserver-a", "Lease");
     renew();
     plain(&store, "deployments/shop/web", "Deployment");
-    for number in 0..250 {
-        create(
-            &store,
-            &format!("secrets/shop/{number}"),
-            "Secret",
-            &[("Deployment", "web")],
-            Value::Null,
-        );
+    for (folder, kind, count) in [("secrets", "Secret", 700), ("pods", "Pod", 75)] {
+        for number in 0..count {
+            let path = format!("{folder}/shop/{number}");
+            create(&store, &path, kind, &[("Deployment", "web")], Value::Null);
+        }
     }
-    // The last good state is half a minute before the deletion.
+    // The last good state is half a minute before the deletion, which takes another half.
     let line = format!("--namespace=shop --revision={}", [(); 4].map(|()| renew())[0]);
     delete(&store, "deployments/shop/web");
+    store.delete_prefix("/registry/pods/");
+    store.delete_prefix("/registry/secrets/shop/9");
+    for _ in 0..3 {
+        renew();
+    }
     store.delete_prefix("/registry/secrets/");
     for seconds in [25, 25, 15, 5, 0] {
         assert_eq!(plan(&store, &line).backlog.as_secs(), seconds);
