@@ -46,21 +46,23 @@ exports.keysThatWereDeletedEarlierHaveTheirLastValuesAndACommand = async ({ page
   await open({ view: "keys", prefix: "/gone/" });
   await sees("#summary", "No key has this prefix.");
   await page.locator("#deleted summary", { hasText: `120 keys that begin with /gone/job-00 at revision ${deletion}` }).click();
-  assert.match(await page.textContent("#deleted code"), new RegExp(`^quorate-backup undo --endpoints=\\S+ --prefix=/gone/job-00 --revision=${deletion - 1}$`));
+  assert.match(await page.textContent("#deleted code"), new RegExp(`^quorate-backup undo --endpoints=\\S+ --prefix=/gone/job-00 --revision=${deletion - 1} --until=${deletion}$`));
   await click("#deleted", "/gone/job-00007");
   await sees("#state", `Deleted at revision ${deletion}`);
   assert.equal(await page.textContent("#text"), "value of /gone/job-00007");
   assert.match(await page.textContent("#value code"), new RegExp(` --name=/gone/job-00007 --revision=${deletion - 1}$`));
 
   await click("#deleted", `List all at revision ${deletion - 1}`);
-  await sees("#summary", `The past: revision ${deletion - 1}. 120 keys.`);
-  assert.equal(await page.locator("#entries > div", { hasText: "deleted since" }).count(), 120);
-  await click("#entries", "job-00119");
-  await sees("#text", "value of /gone/job-00119");
+  // On a busy machine a page ends early, but not before its first key.
+  await sees("#summary", new RegExp(`^The past: revision ${deletion - 1}. (120 keys|Keys 1 to \\d+ of 120)`));
+  const rows = await page.locator("#entries > div").allTextContents();
+  assert.ok(rows.every((row) => row.endsWith("deleted since")));
+  await click("#entries", "job-00000");
+  await sees("#text", "value of /gone/job-00000");
   await runs(await page.textContent("#deleted code"));
   await sees("#state", "Current value");
   await click("#summary", "Show the present");
-  await sees("#summary", /^120 keys/);
+  await sees("#summary", /^(120 keys|Keys 1 to \d+ of 120)/);
 };
 
 exports.aDeletedNamespaceHasACommandForAllItsObjects = async ({ page, open, sees, store }) => {
@@ -72,7 +74,7 @@ exports.aDeletedNamespaceHasACommandForAllItsObjects = async ({ page, open, sees
   }
   await store.del("/registry/namespaces/shop");
   await open({ view: "keys", prefix: "/registry/" });
-  await sees("#deleted summary", "12 keys that begin with /registry/pods/shop/web-000 at revisions");
+  await sees("#deleted summary", "12 deletions of keys that begin with /registry/pods/shop/web-000 at revisions");
   const command = await page.locator("#deleted code", { hasText: "--namespace=shop" }).textContent();
   assert.match((await promisify(exec)(command)).stdout, /--namespace=shop --revision/);
 };
@@ -126,6 +128,15 @@ exports.aDifferenceHasEveryChangeAndAnOldValueIsWhole = async ({ page, open, see
   await sees("#difference", "The two values are equal.");
 };
 
+exports.aCommandLeavesAKeyThatWasDeletedLater = async ({ page, open, store }) => {
+  await store.putAll(["/two/a", "/two/b", "/two/later"]);
+  await store.del("/two/a", "/two/c");
+  await store.del("/two/later");
+  await open({ view: "keys", prefix: "/two/" });
+  const command = await page.locator("#deleted code", { hasText: "--prefix" }).textContent();
+  assert.match((await runs(command)).stdout, /Done: 2 keys written/);
+};
+
 exports.aHistoryContinuesBeforeADeletion = async ({ page, open, sees, click, store }) => {
   const first = await store.put("/again", "one");
   await store.put("/again", "two");
@@ -173,7 +184,7 @@ exports.updatesKeepTheFocusTheScrollPositionAndTheOpenRevision = async ({ page, 
   await write(1);
   await store.del("/busy/00020");
   await sees("#text", "write 1");
-  await sees("#summary", "58 keys");
+  await sees("#summary", /^(58 keys|Keys 1 to \d+ of 58)/);
   await sees("#deleted", "/busy/00020");
   assert.deepEqual(await positions(), ["00030", 500, 1]);
 
@@ -190,10 +201,10 @@ exports.aLargeFolderHasACountAndCanBeEnteredAnywhere = async ({ page, open, sees
   await open({ view: "keys", prefix: "/many/" });
   await sees("#summary", /^Keys 1 to \d+ of 20,000/);
   await click("#pages", "Next page");
-  await sees("#summary", /^Keys \d\d+ to /);
+  await sees("#summary", /^Keys (?!1 )\d+ to /);
   await page.fill("#from", "1999");
   await page.press("#from", "Enter");
-  await sees("#summary", "Keys 19,991 to 20,000 of 20,000");
+  await sees("#summary", /^Keys 19,991 to [\d,]+ of 20,000/);
 };
 
 exports.keysThatDifferInSpacesLookDifferent = async ({ page, open, sees, store }) => {

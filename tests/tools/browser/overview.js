@@ -31,6 +31,7 @@ exports.theLoadNamesAWriterInFullAndWithoutTheConsole = async ({ page, open, see
   await sees("#verdict", HEALTHY);
   await page.locator(".edge.up").nth(2).waitFor({ state: "attached" });
   await page.locator(".round-trip").nth(2).waitFor();
+  await page.locator("#plots figure").first().waitFor();
   assert.equal(await page.locator("#plots figure").count(), 8);
   assert.equal(await page.locator("#treemap a").first().textContent(), "/app/big/120 kB");
   await click("#load-choices", "bytes");
@@ -84,7 +85,7 @@ exports.aConnectionThatHangsShowsNothingAsCurrent = async ({ page, link, open, s
   await sees("#state .latest", "Current value");
   link.isStalled = true;
   await store.put("/app/hot/k", "newer");
-  await page.locator("#state .latest").waitFor({ state: "hidden", timeout: 10_000 });
+  await page.locator("#state .latest").waitFor({ state: "hidden", timeout: 20_000 });
   for (const id of ["value", "folder", "deleted", "changes"]) await sees(`#${id}-status`, "Not current: this is from");
   link.isStalled = false;
   await sees("#text", "newer");

@@ -71,6 +71,26 @@ impl Flags {
         })
     }
 
+    /// The flags with the certificates and the user of the variables, for a command that is printed.
+    /// The user may contain a password.
+    ///
+    /// # Errors
+    /// A variable is invalid.
+    pub fn with_variables(&self, variables: &Variables) -> Result<Flags> {
+        let mut flags = self.clone();
+        let tls = &mut flags.tls;
+        tls.cacert = variables.path(&tls.cacert, "ETCDCTL_CACERT");
+        tls.cert = variables.path(&tls.cert, "ETCDCTL_CERT");
+        tls.key = variables.path(&tls.key, "ETCDCTL_KEY");
+        tls.insecure_skip_tls_verify = variables.parsed(
+            tls.insecure_skip_tls_verify,
+            "ETCDCTL_INSECURE_SKIP_TLS_VERIFY",
+            boolean,
+        )?;
+        flags.user = variables.text(&self.user, "ETCDCTL_USER")?;
+        Ok(flags)
+    }
+
     /// Whether a flag names the endpoints, directly or through DNS.
     pub fn names_endpoints(&self) -> bool {
         let has_domain = self.discovery_srv.as_ref().is_some_and(|domain| !domain.is_empty());

@@ -36,10 +36,11 @@ fillForms();
 poll("folder", {
   inputs: ({ view, prefix = "", from, at }) => view === "keys" && { prefix, from, at },
   async load(inputs, signal, memory) {
-    if (memory.page?.took_ms > SLOW_MS) {
+    const { cache } = memory;
+    if (cache.isListed && memory.page.took_ms > SLOW_MS) {
       if (!memory.hasChanged) {
         const { revision, changes, skipped, store } = await get("changes", { prefix: inputs.prefix, after: memory.after }, signal);
-        Object.assign(memory, { after: revision, hasChanged: skipped || changes.length > 0 });
+        Object.assign(memory, { after: revision, hasChanged: skipped || changes.length > 0 || revision < memory.after });
         if (!memory.hasChanged) return { ...memory.page, store };
       }
       if (Date.now() < memory.listedAt + PAUSE_FACTOR * memory.page.took_ms) return;
@@ -47,6 +48,7 @@ poll("folder", {
     const page = { ...(await get("keys", inputs, signal)), ...inputs };
     if (!memory.page) byId("entries").scrollTop = 0;
     Object.assign(memory, { page, after: page.store.revision, hasChanged: false, listedAt: Date.now() });
+    cache.isListed = true;
     return page;
   },
   draw(page) {
@@ -77,9 +79,10 @@ function row({ key, keys, keys_now: keysNow, since }, { prefix, at }) {
 poll("changes", {
   inputs: ({ view, prefix = "" }) => view === "keys" && { prefix },
   async load({ prefix }, signal, memory) {
-    const { revision, changes, skipped, store } = await get("changes", { prefix, after: memory.after }, signal);
-    // The mark stands between the changes that were returned and the earlier ones.
-    const all = [...changes, ...(skipped ? [{ gap: revision }] : []), ...(memory.rows ?? [])];
+    const { revision, changes, skipped, unfinished, store } = await get("changes", { prefix, after: memory.after }, signal);
+    // The mark stands where changes are missing: after those that were returned, or before them.
+    const gap = skipped ? [{ gap: revision }] : [];
+    const all = [...(unfinished ? [...gap, ...changes] : [...changes, ...gap]), ...(memory.rows ?? [])];
     memory.isCut ||= all.length > CHANGES_SHOWN;
     return { ...Object.assign(memory, { after: revision, rows: all.slice(0, CHANGES_SHOWN) }), store };
   },

@@ -20,18 +20,18 @@ poll("value", {
   draw,
 });
 
-async function load(wanted, signal, memory) {
+async function load(wanted, signal, { cache }) {
   const { key, revision, base, format, whole, until, depth } = wanted;
   if (key !== revealed) revealed = undefined;
   if (!key) return {};
   // Loads again only if `identity` has changed.
   const cached = async (slot, identity, path, parameters) => {
-    if (memory[slot]?.identity !== JSON.stringify(identity)) {
+    if (cache[slot]?.identity !== JSON.stringify(identity)) {
       const answer = await get(path, { key, ...parameters }, signal);
       const isFinal = answer.end?.searched?.done !== false;
-      memory[slot] = { identity: isFinal && JSON.stringify(identity), answer };
+      cache[slot] = { identity: isFinal && JSON.stringify(identity), answer };
     }
-    return memory[slot].answer;
+    return cache[slot].answer;
   };
   const now = await get("key", { key }, signal);
   const period = [now.revision, Math.floor(Date.now() / HISTORY_AGE_MAX_MS)];
@@ -40,11 +40,10 @@ async function load(wanted, signal, memory) {
   const deletion = !now.revision && latest.revisions?.[0]?.deleted ? latest.revisions[0].revision : null;
   // Zero is the latest revision, which is stored even if its number is compacted.
   const at = revision ?? (deletion ? deletion - 1 : 0);
-  const followsKey = !at || base === "current";
   const parameters = { revision: at, base: base === "current" && now.revision ? now.store.revision : 0, format, whole, reveal: revealed === key };
-  const identity = [at, parameters.reveal, followsKey && now.revision];
+  const identity = [at, parameters.reveal, now.revision];
   const value = (at || now.revision) && await cached("value", identity, "value", parameters).catch(rejected);
-  const lease = value?.lease && isLatest({ now, value }) && await get("lease", { id: value.lease }, signal);
+  const lease = value?.lease && await get("lease", { id: value.lease }, signal);
   return { key, now, history, deletion, value, lease, store: now.store };
 }
 
@@ -107,7 +106,9 @@ function shown(found) {
       html("pre", { id: "text", "data-key": `${value.format} ${place().revision}`, tabindex: 0 }, value.text || note("The value is empty.")),
       value.cut && html("p", { class: "note", "data-key": "cut" }, "This is only the start. ", link({ whole: true }, "Show the whole value")),
     ],
-    isPast && undo(now.revision ? "This writes this value back:" : "This restores the key with this value:", value.undo[now.revision ? "overwritten" : "deleted"]),
+    isPast && lease?.ttl < 0 ? html("p", { class: "note" }, "The lease of this value has ended, so an undo does not write it back.")
+    : isPast && ["Pod", "Event"].includes(object?.kind) ? html("p", { class: "note" }, "An undo does not write Pods and Events back.")
+    : isPast && undo(now.revision ? "This writes this value back:" : "This restores the key with this value:", value.undo[now.revision ? "overwritten" : "deleted"]),
     !value.hidden && difference(value, isPast && now.revision),
   ];
 }

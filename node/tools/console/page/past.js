@@ -33,8 +33,10 @@ function burst({ first, last, count, prefix, keys, stored, undo: how, undo_names
   const when = first === last ? `revision ${first}` : `revisions ${first} to ${last}`;
   const entry = ({ key, revision }) => html("div", { "aria-current": key === place().key }, stored ? link(toKey(key, revision - 1), name(key)) : name(key));
   return html("details", { "data-key": `${first} ${keys[0].key}` },
-    html("summary", {}, count > 1 && html("b", {}, plural(count, "key"), prefix && " that begin with "), name(prefix), note(` at ${when}`)),
-    undo(count > 1 ? `This restores the missing keys of this prefix as they were at revision ${before}:` : "This restores the key:", how),
+    html("summary", {}, count > 1 && html("b", {}, plural(count, first === last ? "key" : "deletion"), prefix && `${first === last ? "" : " of keys"} that begin with `), name(prefix), note(` at ${when}`)),
+    undo(count > 1 ? `This restores these keys as they were at revision ${before}:` : "This restores the key:", how),
+    first < last && html("p", { class: "note" }, "A key that was written after that revision needs its own command; select it."),
+    html("p", { class: "note" }, "Keys whose lease has ended, Pods and Events do not return."),
     howNamespace && undo("This key is only the Namespace. This command finds the deletion of all its objects:", howNamespace),
     html("p", { class: "note" }, stored
       ? count > 1 ? "Select a key for its last value." : "Select the key for its last value."

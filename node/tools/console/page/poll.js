@@ -9,6 +9,9 @@ const ANSWER_MS = 60_000;
 // After this time, a part that is still loading says so.
 const WAIT_SILENT_MS = 2000;
 
+// hyper refuses an address above 64 KiB, without a body.
+const TOO_LONG = "this key is too long for the console; read it with etcdctl";
+
 // The console has answered with an error, so the connection works.
 export class Rejection extends Error {}
 
@@ -20,7 +23,7 @@ export async function get(path, parameters, signal) {
   const query = Object.entries(parameters).map(([name, value]) => `${name}=${encodeURIComponent(value ?? "")}`);
   const headers = { authorization: `Bearer ${place().token}` };
   const [response, body] = await fetch(`api/${path}?${query.join("&")}`, { headers, signal: AbortSignal.any([signal, AbortSignal.timeout(ANSWER_MS)]) })
-    .then(async (response) => [response, await response.json()])
+    .then(async (response) => [response, response.status === 414 ? { error: TOO_LONG } : await response.json()])
     .catch(() => {
       throw new Silence("the console does not answer; check its tunnel, or start it again and open its new address");
     });
@@ -34,7 +37,8 @@ const parts = [];
 // Keeps the element `id` up to date; the element `id-status` shows why it is not.
 //
 //   inputs(place)  what the part depends on, or a false value while it is not shown
-//   load(inputs, signal, memory)  returns the data, or nothing to let the old data age; `memory` lasts as long as the inputs
+//   load(inputs, signal, memory)  returns the data, or nothing to let the old data age; `memory` lasts as long as the inputs,
+//                  and `memory.cache` until the next interruption
 //   draw(data)     shows it, also after each change of the address, on which links depend;
 //                  draw(null) empties the part
 //   pauseMs        the time until the next load
@@ -64,6 +68,8 @@ export const reload = (...ids) => parts.filter((part) => ids.length === 0 || ids
 async function restart(part) {
   part.running.abort();
   const { signal } = (part.running = new AbortController());
+  // The cluster may have been restored while the page did not look, and then revisions repeat.
+  if (part.memory) part.memory.cache = {};
   mark(part);
   // A hidden page causes no reads.
   while (part.current && !signal.aborted && !document.hidden) {
@@ -76,6 +82,7 @@ async function restart(part) {
       if (signal.aborted) return;
       if (!(error instanceof Rejection || error instanceof Silence)) reportError(error);
       part.error = error;
+      part.memory.cache = {};
       if (!part.data) part.draw(null);
     }
     mark(part);

@@ -63,5 +63,7 @@ pub(crate) async fn since(store: &Store, prefix: &[u8], after: i64) -> Result<Va
         "revision": if store.is_confirmed && after > store.revision { store.revision } else { end },
         "changes": changes.collect::<Value>(),
         "skipped": is_skipped || until < end,
+        // The skipped changes follow the returned ones.
+        "unfinished": until < end,
     }))
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use api::etcdserverpb as pb;
+use futures::future::try_join_all;
 use readable::escape;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -20,6 +21,9 @@ const LIST_TIME: Duration = Duration::from_secs(1);
 /// The limit of the first range, and of that after a subfolder. It grows by this factor while the
 /// ranges return no subfolder, because etcd reads the value of each key that it returns.
 const LIMIT_FIRST: usize = 8;
+
+/// The present state of this many keys is read at once, so that a page needs few round trips.
+const READS_MAX: usize = 64;
 
 /// The entries from the key `from` on. At a past revision, each has its present state too.
 pub(crate) async fn list(store: &Store, prefix: &[u8], from: &[u8], at: i64) -> Result<Value> {
@@ -39,6 +43,7 @@ pub(crate) async fn list(store: &Store, prefix: &[u8], from: &[u8], at: i64) -> 
         limit = ENTRIES_MAX.min(limit * LIMIT_FIRST);
         let page = store.range(request).await?;
         remaining.get_or_insert(page.count);
+        let mut present = Vec::new().into_iter();
         for (number, pair) in (1..).zip(&page.kvs) {
             let rest = pair.key.get(prefix.len()..).unwrap_or_default();
             if let Some(slash) = rest.iter().position(|byte| *byte == b'/') {
@@ -55,7 +60,17 @@ pub(crate) async fn list(store: &Store, prefix: &[u8], from: &[u8], at: i64) -> 
             }
             let mut entry = json!({ "key": escape(&pair.key) });
             if at > 0 {
-                entry["since"] = match store.metadata(&pair.key, 0).await? {
+                if present.as_slice().is_empty() {
+                    let mut reads = Vec::new();
+                    for later in page.kvs[number - 1..].iter().take(READS_MAX) {
+                        if later.key.get(prefix.len()..).unwrap_or_default().contains(&b'/') {
+                            break;
+                        }
+                        reads.push(store.metadata(&later.key, 0));
+                    }
+                    present = try_join_all(reads).await?.into_iter();
+                }
+                entry["since"] = match present.next().flatten() {
                     None => "deleted",
                     Some(now) if now.mod_revision != pair.mod_revision => "changed",
                     Some(_) => "unchanged",
@@ -64,7 +79,7 @@ pub(crate) async fn list(store: &Store, prefix: &[u8], from: &[u8], at: i64) -> 
             }
             entries.push(entry);
             next = (page.more || number < page.kvs.len()).then(|| [&pair.key[..], &[0]].concat());
-            if at > 0 && is_full(&entries) {
+            if at > 0 && present.as_slice().is_empty() && is_full(&entries) {
                 break;
             }
         }

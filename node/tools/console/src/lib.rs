@@ -80,7 +80,9 @@ pub fn main(arguments: &[String]) -> Result<()> {
     let endpoints = &session.target.endpoints;
     // A person who runs the console in a Pod's shell does not set this flag.
     let undo = Undo::with_plugin(endpoints).filter(|_| flags.until_end_of_input);
-    let undo = undo.unwrap_or_else(|| Undo::new(&flags.connect, endpoints));
+    // The command is pasted into another terminal, which may not have the variables.
+    let connection = flags.connect.with_variables(&variables)?;
+    let undo = undo.unwrap_or_else(|| Undo::new(&connection, endpoints));
     if flags.until_end_of_input {
         std::thread::spawn(|| {
             let _ = io::copy(&mut io::stdin(), &mut io::sink());

@@ -29,12 +29,19 @@ const DEPTH_FIRST: i64 = 10_000;
 /// The least recently used search is dropped, which ends its watch.
 const SEARCHES_MAX: usize = 4;
 
+/// So is one that no request has used for this long, in which a restore could have gone unnoticed.
+const UNUSED_MAX: Duration = Duration::from_secs(30);
+
 /// A request returns what was found in this time, and the search continues.
 const WAIT: Duration = Duration::from_secs(1);
 
 /// A watch that takes longer fails. The next one waits this many times as long as it has taken.
 const WATCH_TIME_MAX: Duration = Duration::from_secs(60);
 const PAUSE_FACTOR: u32 = 5;
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// A search starts again if its member is silent for this long, and another one serves the requests.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// About a million deletions in one response of etcd. A larger one fails, and is asked for rarely.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -49,6 +56,7 @@ pub(crate) struct Searches(Mutex<VecDeque<Arc<Search>>>);
 
 struct Search {
     keys: Keys,
+    epoch: (u64, u64),
     depth: i64,
     state: Arc<Mutex<State>>,
     watch: tokio::sync::Mutex<Option<Task>>,
@@ -56,10 +64,13 @@ struct Search {
 
 struct State {
     deletions: Deletions,
-    /// When the last response was received.
+    /// When the last watch has begun, or received a response.
     updated: Instant,
     /// Why the last watch has failed, and when the next one may start.
     failure: Option<(String, Instant)>,
+    /// The member of the last watch, until that has succeeded.
+    awaited: Option<String>,
+    used: Instant,
 }
 
 struct Task(JoinHandle<()>);
@@ -108,7 +119,7 @@ pub(crate) async fn deleted(store: &Store, found: Found, undo: &Undo) -> Result<
             "prefix": escape(&burst.prefix),
             "keys": named.collect::<Value>(),
             "stored": before >= stored_from,
-            "undo": undo.command(&keys, before, false),
+            "undo": undo.of_deletion(&keys, burst.first, burst.last),
             "undo_namespace": undo.of_namespace(&keys),
         }));
     }
@@ -143,8 +154,16 @@ impl Searches {
         Ok(Found { revisions, extent })
     }
 
+    /// For a cluster that does not answer, and may return with another history.
+    pub(crate) fn forget(&self) {
+        self.0.lock().clear();
+    }
+
     fn select(&self, store: &Store, keys: &Keys, depth: i64) -> Arc<Search> {
         let mut searches = self.0.lock();
+        searches.retain(|search| {
+            search.epoch == store.epoch && search.state.lock().used.elapsed() < UNUSED_MAX
+        });
         // After a long pause, catching up would cost more than a new search. Only a restore
         // makes a linearizable read return a lower revision than one that was seen before it.
         searches.retain(|search| {
@@ -152,7 +171,9 @@ impl Searches {
             let behind = store.revision.saturating_sub(state.deletions.until);
             let is_new = state.deletions.until == state.deletions.after;
             let is_restored = behind < 0 && store.is_confirmed && state.updated < store.began;
-            (is_new || behind <= search.depth.saturating_mul(2)) && !is_restored
+            let is_stuck = state.awaited.as_ref().is_some_and(|member| *member != store.endpoint)
+                && state.updated.elapsed() > SILENCE_MAX;
+            (is_new || behind <= search.depth.saturating_mul(2)) && !is_restored && !is_stuck
         });
         let serves = |search: &Arc<Search>| {
             let state = search.state.lock();
@@ -162,10 +183,18 @@ impl Searches {
         let known = searches.iter().position(serves).and_then(|index| searches.remove(index));
         let search = known.unwrap_or_else(|| {
             let deletions = Deletions::starting_after(store.revision.saturating_sub(depth).max(1));
-            let state =
-                Arc::new(Mutex::new(State { deletions, updated: Instant::now(), failure: None }));
-            Arc::new(Search { keys: keys.clone(), depth, state, watch: Default::default() })
+            let now = Instant::now();
+            let state = State { deletions, updated: now, failure: None, awaited: None, used: now };
+            let state = Arc::new(Mutex::new(state));
+            Arc::new(Search {
+                keys: keys.clone(),
+                epoch: store.epoch,
+                depth,
+                state,
+                watch: Default::default(),
+            })
         });
+        search.state.lock().used = Instant::now();
         searches.push_front(search.clone());
         searches.truncate(SEARCHES_MAX);
         search
@@ -194,7 +223,12 @@ impl Search {
 
 async fn catch_up(store: Store, keys: Keys, state: Arc<Mutex<State>>) {
     let began = Instant::now();
-    let after = state.lock().deletions.until;
+    let after = {
+        let mut state = state.lock();
+        state.awaited = Some(store.endpoint.clone());
+        state.updated = began;
+        state.deletions.until
+    };
     let filters = &[FilterType::Noput];
     let wanted = Wanted { keys: &keys, after, filters, response_bytes_max: RESPONSE_BYTES_MAX };
     let events = replay(&store, wanted, |step| {
@@ -216,9 +250,11 @@ async fn catch_up(store: Store, keys: Keys, state: Arc<Mutex<State>>) {
     let late = |_| Err(anyhow!("the member has not sent its history within {WATCH_TIME_MAX:?}"));
     let error = timeout(WATCH_TIME_MAX, events).await.unwrap_or_else(late).err();
     let is_too_large = error.as_ref().is_some_and(is_too_large);
-    let pause = if is_too_large { TOO_LARGE_PAUSE } else { WAIT + began.elapsed() * PAUSE_FACTOR };
+    let pause = PAUSE_MAX.min(WAIT + began.elapsed() * PAUSE_FACTOR);
+    let pause = if is_too_large { TOO_LARGE_PAUSE } else { pause };
     let next = Instant::now() + pause;
     let mut state = state.lock();
     state.deletions.drop_unfinished();
+    state.awaited.take_if(|_| error.is_none() || is_too_large);
     state.failure = error.map(|error| (format!("{error:#}"), next));
 }

@@ -120,7 +120,7 @@ async fn route(console: &Console, uri: &Uri) -> Result<Option<Value>> {
         "/api/key" | "/api/history" | "/api/value" => parameter(uri, "key"),
         _ => return Ok(None),
     };
-    let store = Store::open(session, &name).await?;
+    let store = Store::open(session, &name).await.inspect_err(|_| searches.forget())?;
     let mut value = match uri.path() {
         "/api/keys" => folder::list(&store, &name, &parameter(uri, "from"), number("at")).await?,
         "/api/deleted" => {

@@ -27,6 +27,8 @@ pub(crate) struct Store {
     /// The quorum has confirmed the revision. Otherwise the member may be cut off from newer ones.
     pub is_confirmed: bool,
     pub began: Instant,
+    /// The ID of the cluster, and its term. Revisions can repeat after a restore, which usually changes these.
+    pub epoch: (u64, u64),
 }
 
 /// A range of keys.
@@ -67,8 +69,10 @@ impl Store {
                 session.call_any(RANGE, &serializable).await.map_err(with_remedy)?
             }
         };
-        let revision = response.header.unwrap_or_default().revision;
-        Ok(Store { session: session.clone(), endpoint, revision, is_confirmed, began })
+        let header = response.header.unwrap_or_default();
+        let revision = header.revision;
+        let epoch = (header.cluster_id, header.raft_term);
+        Ok(Store { session: session.clone(), endpoint, revision, is_confirmed, began, epoch })
     }
 
     /// What the page needs to judge how current an answer is.

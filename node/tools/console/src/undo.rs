@@ -13,6 +13,15 @@ impl Undo {
     /// Repeats the connection flags of the console, without a password or a token.
     pub(crate) fn new(flags: &connect::Flags, endpoints: &[String]) -> Undo {
         let mut words = vec![PROGRAM.to_owned(), "undo".to_owned()];
+        // With a flag for TLS, an endpoint without a scheme would use TLS.
+        let tls = &flags.tls;
+        let has_tls_flag = [&tls.cacert, &tls.cert, &tls.key].iter().any(|file| file.is_some())
+            || tls.insecure_skip_tls_verify == Some(true);
+        let with_scheme = |endpoint: &String| {
+            let needs_scheme = has_tls_flag && !endpoint.contains("://");
+            format!("{}{endpoint}", if needs_scheme { "http://" } else { "" })
+        };
+        let endpoints: Vec<String> = endpoints.iter().map(with_scheme).collect();
         words.push(flag("endpoints", &endpoints.join(",")));
         let files = [
             ("cacert", &flags.tls.cacert),
@@ -54,6 +63,15 @@ impl Undo {
         self.with(&words)
     }
 
+    /// The command that restores those of the keys that were deleted from `first` to `last`.
+    pub(crate) fn of_deletion(&self, keys: &Keys, first: i64, last: i64) -> String {
+        let command = self.command(keys, first.saturating_sub(1), false);
+        match keys {
+            Keys::One(_) => command,
+            Keys::Prefix(_) => format!("{command} --until={last}"),
+        }
+    }
+
     /// For the key of a Namespace of Kubernetes, the command that lists the deletions in it.
     pub(crate) fn of_namespace(&self, keys: &Keys) -> Option<String> {
         let Keys::One(key) = keys else { return None };
@@ -71,7 +89,8 @@ impl Undo {
 fn user(flags: &connect::Flags) -> Option<&str> {
     let user = flags.user.as_deref()?;
     // As in etcdctl, a name may contain a colon if the password has a flag of its own.
-    let has_own_password = flags.password.is_some() || flags.password_file.is_some();
+    let has_password = flags.password.as_ref().is_some_and(|password| !password.is_empty());
+    let has_own_password = has_password || flags.password_file.is_some();
     let name = if has_own_password { user } else { user.split(':').next()? };
     Some(name).filter(|name| !name.is_empty())
 }
@@ -99,6 +118,14 @@ mod tests {
             let passed = readable::unescape(str::from_utf8(&output.stdout).unwrap());
             assert_eq!(passed, [b"--name=", key, b"--revision=7"].concat(), "{line}");
         }
+    }
+
+    #[test]
+    fn an_empty_password_flag_does_not_make_the_password_part_of_the_name() {
+        let name = Some("root:hunter2".to_owned());
+        let password = Some(String::new());
+        let flags = connect::Flags { user: name, password, ..Default::default() };
+        assert_eq!(user(&flags), Some("root"));
     }
 
     #[test]
