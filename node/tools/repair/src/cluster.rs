@@ -40,11 +40,12 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Completes the flags of the user from the member's settings. `peers` are peer URLs of the other
-    /// members.
+    /// members. With `has_unit`, the variables are those of the backups.
     pub(crate) async fn find(
         mut flags: connect::Flags,
         settings: &Settings,
         peers: &[String],
+        has_unit: bool,
     ) -> Result<Cluster> {
         let variables = Variables::of_process();
         let is_advertised =
@@ -58,6 +59,13 @@ impl Cluster {
                 "a password or a token is sent only to endpoints that you name; if these advertised URLs lead to the other voters from this machine, add --endpoints={}",
                 flags.endpoints.join(",")
             );
+        }
+        // The package's settings of the backups name only the member on this machine.
+        let may_be_own = has_unit && !flags.names_endpoints() && target.endpoints.len() == 1;
+        if may_be_own && !target.has_credentials() {
+            for url in client_urls(&settings.member, peers).await.unwrap_or_default() {
+                target.endpoints.push(target.security.endpoint(&url));
+            }
         }
         if let Some(security) = working_security(&target, &settings.certificates).await {
             target.security = security;

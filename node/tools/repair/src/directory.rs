@@ -77,6 +77,19 @@ pub(crate) fn inspect(storage: &Storage) -> Result<Files> {
     Ok(Files { log, members, is_empty, free_bytes })
 }
 
+/// No log can be created next to a folder, and [`keep`] moves only files.
+pub(crate) fn check_log_dir(storage: &Storage) -> Result<()> {
+    let entries = fs::read_dir(storage.wal_dir()).into_iter().flatten().flatten();
+    for path in entries.map(|entry| entry.path()) {
+        anyhow::ensure!(
+            !path.is_dir() || path.ends_with("lost+found"),
+            "the log needs a directory of its own; move {} away, or correct --wal-dir",
+            path.display()
+        );
+    }
+    Ok(())
+}
+
 /// Makes the checks of a restart. A torn tail is no damage.
 fn read_log(dir: &Path, applied: u64) -> Result<Log, wal::Error> {
     if !wal::exists(&RealDisk, dir)? {

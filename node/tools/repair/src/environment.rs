@@ -9,7 +9,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 pub(crate) type Variables = BTreeMap<String, String>;
 
@@ -66,10 +66,19 @@ fn of_backups() -> Result<Variables> {
 /// rest of its line. An error repeats no value, which may be a secret.
 pub(crate) fn parse(text: &str) -> Result<Variables> {
     let mut variables = Variables::new();
-    for (number, line) in (1..).zip(text.lines()) {
+    let mut lines = (1..).zip(text.split('\n'));
+    while let Some((number, line)) = lines.next() {
         let Some((name, text)) = line.split_once('=') else { continue };
         let name = name.trim();
         if is_name(name) {
+            let mut text = text.trim_start().to_owned();
+            // Between double quotes, systemd drops a backslash and the end of its line, as a shell does.
+            while text.starts_with('"')
+                && text.ends_with('\\')
+                && let Some((_, next)) = lines.next()
+            {
+                text.extend(["\n", next]);
+            }
             let value = value(text.trim()).with_context(|| {
                 format!("line {number}: put the whole value of {name} in quotes, on one line")
             })?;
@@ -88,6 +97,19 @@ fn value(text: &str) -> Option<String> {
     text.ends_with(quote).then_some(word)
 }
 
+/// Before version 254, systemd continues a comment that ends with a backslash on the next line.
+pub(crate) fn check_comments(text: &str) -> Result<()> {
+    let lines = text.split('\n').map(str::trim_start);
+    for (number, (line, next)) in (1..).zip(lines.clone().zip(lines.skip(1))) {
+        let is_setting = next.split_once('=').is_some_and(|(name, _)| is_name(name.trim()));
+        ensure!(
+            !(line.starts_with(['#', ';']) && line.ends_with('\\') && is_setting),
+            "line {number}: the comment ends with a backslash, so systemd before 254 ignores the next line; remove the backslash, or that line"
+        );
+    }
+    Ok(())
+}
+
 pub(crate) fn is_name(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
@@ -97,6 +119,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_comment_that_may_hide_a_setting_is_rejected() {
+        check_comments("#A=b \\\n#  c\nB=d").unwrap();
+        check_comments("#A=b \\\nB=d").unwrap_err();
+    }
+
+    #[test]
     fn a_file_is_read_as_by_systemd() {
         for (line, expected) in [
             ("A=first\r\n A = 0 3 * * * ", Some("0 3 * * *")),
@@ -104,6 +132,7 @@ mod tests {
             (r#"A="$B \"c\"""#, Some(r#"$B "c""#)),
             ("A=\"\"", Some("")),
             ("A=b # c", Some("b # c")),
+            ("A=\"b \\\n c\"", Some("b  c")),
             ("#A=b\n;A=b\nexport A=b", None),
         ] {
             assert_eq!(parse(line).unwrap().get("A").map(String::as_str), expected, "{line}");

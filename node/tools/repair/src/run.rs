@@ -123,6 +123,9 @@ impl<'a> Repair<'a> {
         {
             bail!(reason);
         }
+        if let (Some(unit), Some(_)) = (&self.options.unit, &self.claim) {
+            unit.check_stopped()?;
+        }
         // With a mistyped path or a volume that is not mounted, an intact member looks lost.
         let dir = &self.storage().data_dir;
         ensure!(
@@ -137,8 +140,11 @@ impl<'a> Repair<'a> {
             "there is a database, but {} does not exist; give the member's --wal-dir, or add --force if the log is lost",
             storage.wal_dir().display()
         );
+        directory::check_log_dir(storage)?;
         let flags = self.options.connect.clone();
-        let cluster = runtime.block_on(Cluster::find(flags, self.settings, &self.known_peers()))?;
+        let peers = self.known_peers();
+        let has_unit = self.options.unit.is_some();
+        let cluster = runtime.block_on(Cluster::find(flags, self.settings, &peers, has_unit))?;
         let mut progressed = Instant::now();
         let mut reported = progressed;
         let mut has_acted = false;
@@ -256,6 +262,10 @@ impl<'a> Repair<'a> {
     }
 
     fn begin(&mut self, old: Option<MemberId>, is_voter: bool, observed: &Observed) -> Result<()> {
+        if let Some(unit) = &self.options.unit {
+            unit.create_dirs(self.storage())?;
+            self.owner = Owner::of(&self.storage().member_dir())?;
+        }
         let others = observed.members.iter().filter(|member| Some(member.id) != old);
         let now = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
         // Each attempt needs its own directory for the old files.

@@ -23,7 +23,7 @@ enum Command {
     /// Restore a backup as a new cluster of one, on the first machine
     ///
     /// Without --time, --revision or --latest, it restores the last snapshot. Nothing is overwritten,
-    /// and the member does not start while another one of --initial-cluster runs.
+    /// and the member does not start while another one of --initial-cluster or of the endpoints runs.
     Restore(restore::Flags),
     /// Add this machine to the cluster as a voter, after a restore or a recovery
     ///
@@ -67,6 +67,13 @@ pub fn main(arguments: &[String], read: ReadSettings) -> Result<()> {
         ensure!(
             parent.exists(),
             "{} does not exist; mount its volume, create it, or correct ETCD_DATA_DIR",
+            parent.display()
+        );
+    }
+    if let Some(parent) = storage.wal_dir.as_deref().and_then(std::path::Path::parent) {
+        ensure!(
+            parent.exists() || parent == storage.data_dir || parent == storage.member_dir(),
+            "{} does not exist; mount its volume, create it, or correct ETCD_WAL_DIR",
             parent.display()
         );
     }

@@ -51,13 +51,14 @@ pub(super) fn run(flags: &Flags, settings: &Settings, unit: &Unit) -> Result<()>
     let config = &settings.member;
     check_settings(config)?;
     let claim = Claim::take(&settings.peer_addresses)?.context(
-        "a process has the member's peer port; run `systemctl stop etcd`, and let no second restore run. Nothing was changed",
+        "a process has the member's peer port; if this command has started that member, the restore is complete, and the other machines can join. Otherwise run `systemctl stop etcd`, and let no second restore run. Nothing was changed",
     )?;
     if let Some(url) = listening_peer(config)? {
         bail!(
-            "{url} accepts connections, so a restore would make a second cluster; stop the old member there, or if that machine has restored the backup, run `quorate service join` here. Nothing was changed"
+            "{url} accepts connections, so a restore would make a second cluster; stop the old member there, or if that machine has restored the backup, run `quorate service join` here. If it is a proxy, name the members themselves in ETCDCTL_ENDPOINTS. Nothing was changed"
         );
     }
+    unit.check_stopped()?;
     restore(flags, config)?;
     // The restore may have taken minutes.
     if let Some(url) = listening_peer(config)? {
@@ -92,12 +93,16 @@ fn restore(flags: &Flags, config: &Config) -> Result<()> {
     Ok(())
 }
 
-/// A peer URL of another member of `--initial-cluster` at which a process listens.
+/// A peer URL of another member of `--initial-cluster`, or an endpoint of the backups, at which a
+/// process listens. A member that was added later is missing in `--initial-cluster`.
 fn listening_peer(config: &Config) -> Result<Option<String>> {
-    let others = other_peers(config);
+    let mut others = other_peers(config);
+    let endpoints = std::env::var("ETCDCTL_ENDPOINTS").unwrap_or_default();
+    others.extend(endpoints.split(',').map(|endpoint| endpoint.trim().to_owned()));
     let runtime = Builder::new_current_thread().enable_all().build().context("the runtime")?;
     let listening = runtime.block_on(join_all(others.iter().map(|url| async move {
-        let (_, address) = url.split_once("://")?;
+        let address = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest);
+        let address = address.split('/').next()?;
         tokio::time::timeout(DIAL_TIMEOUT, TcpStream::connect(address)).await.ok()?.ok()?;
         Some(url.clone())
     })));

@@ -3,6 +3,7 @@
 //! The test takes the part of systemd: its `systemctl` prints the unit and notes a start.
 
 use std::fs;
+use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
@@ -35,6 +36,15 @@ fn one_command_on_each_machine_restores_three_voters() {
     let restore = command("Restore a point in time").replace("--time \"$time\"", &time);
     let join = command("Add the other members");
 
+    // A member that was added later is only among the endpoints.
+    let added = TcpListener::bind(third.member.client_url.trim_start_matches("http://")).unwrap();
+    first.fails(&restore, "would make a second cluster");
+    drop(added);
+    fs::write(first.dir.join("pid"), "MainPID=7\n").unwrap();
+    first.fails(&restore, "runs, perhaps with earlier settings");
+    fs::remove_file(first.dir.join("pid")).unwrap();
+    assert!(!first.member.data_dir.exists());
+
     // The first attempt ends between the restore and the start.
     fs::write(first.dir.join("broken"), "").unwrap();
     first.fails(&restore, "etcd.service has not started");
@@ -46,6 +56,11 @@ fn one_command_on_each_machine_restores_three_voters() {
     first.fails(&restore, "has the member's peer port");
     second.fails(&restore, "would make a second cluster");
     assert!(!second.member.data_dir.exists());
+
+    // The package's settings name only the own member.
+    let settings = fs::read_to_string(third.dir.join("backup.conf")).unwrap();
+    let own = format!("{settings}ETCDCTL_ENDPOINTS={}\n", third.member.client_url);
+    fs::write(third.dir.join("backup.conf"), own).unwrap();
 
     // The second machine is interrupted as the only learner, so the third must wait for it.
     second.spawn(&join);
@@ -107,6 +122,7 @@ impl<'a> Machine<'a> {
         write("backup.conf", lines.collect());
         let systemctl = r#"#!/bin/sh
             cd "${0%/*}"
+            [ ! -e pid ] || { read -r line < pid; echo "$line"; }
             case $1 in
             show) printf '%s\n' LoadState=loaded "EnvironmentFiles=$PWD/etcd (ignore_errors=yes)" \
                 'ExecStart={ path=/usr/bin/etcd ; argv[]=/usr/bin/etcd $DAEMON_ARGS ; pid=0 }' ;;
