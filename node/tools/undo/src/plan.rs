@@ -23,6 +23,9 @@ use crate::summary::{Fate, Summary, keys};
 /// The states of more leases are not kept, because each key may have its own.
 const KNOWN_LEASES_MAX: usize = 100_000;
 
+/// Only a restart empties the collector's queue, its retries and its cache of deleted owners.
+const RESTART_NOTE: &str = "If you can, restart kube-controller-manager before the writes. Its garbage collector counts the owners as deleted, and may delete their dependents again.";
+
 /// The inputs of a plan.
 pub struct Planner<'a> {
     pub request: &'a Request,
@@ -441,6 +444,9 @@ impl<'a> Draft<'a> {
         }
         plan.summary.notes.extend(notes.into_iter().map(str::to_owned));
         plan.candidates.retain(Candidate::is_written);
+        if plan.has_dependents() {
+            plan.summary.notes.insert(RESTART_NOTE.to_owned());
+        }
         plan.stages = order::stages(&scope.registry, &plan.candidates);
         plan.keys.flush()?;
         plan.objects.flush()?;
@@ -496,6 +502,13 @@ impl Plan {
             .map(|fate| self.summary.count(fate))
             .iter()
             .sum()
+    }
+
+    /// Whether an object returns together with its owner.
+    pub(crate) fn has_dependents(&self) -> bool {
+        let all = || self.candidates.iter().filter(|candidate| candidate.fate == Fate::Returns);
+        let uids: BTreeSet<&str> = all().map(|candidate| &*candidate.object.uid).collect();
+        all().flat_map(|candidate| &candidate.object.owners).any(|owner| uids.contains(&*owner.uid))
     }
 
     /// The question that the user must confirm.

@@ -36,8 +36,9 @@ const BATCH_BYTES_MAX: usize = 512 << 10;
 /// With more ranges of revisions, it is worth another reading of the keys to shorten the command.
 const PRINTED_RANGES_MAX: usize = 4;
 
-/// The collector examines an object again when one of its dependents changes, for example.
-const RESTART_NOTE: &str = "Restart kube-controller-manager soon. Until then its garbage collector counts the owners as deleted, and may delete their dependents again.";
+/// The plan has the reason.
+const RESTART_NOTE: &str =
+    "Restart kube-controller-manager soon, unless you have done that since the deletion.";
 
 /// The cluster and the clock, for the writes.
 pub trait Writer {
@@ -140,7 +141,7 @@ impl Plan {
             returning,
         };
         run.outcome.failure = run.write_all(self).and_then(|()| run.check_objects(self)).err();
-        if run.outcome.restored > 0 && all().any(is_dependent) {
+        if run.outcome.restored > 0 && self.has_dependents() {
             run.outcome.summary.notes.insert(RESTART_NOTE.to_owned());
         }
         run.outcome

@@ -77,6 +77,7 @@ fn a_namespace_returns_last_and_from_before_its_deletion() {
         &text,
         &[&format!("from revision {before}"), "+ Deployment shop/web", "! Pod shop/bare"],
     );
+    assert_has(&text, &["restart kube-controller-manager before the writes"]);
     let text = undo(&store, &middle).text("undo");
     assert!(
         text.ends_with(
