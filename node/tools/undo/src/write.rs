@@ -2,6 +2,9 @@
 //!
 //! A transaction is atomic, so an interruption leaves each key as it was or as it should be. The same
 //! command then plans only the rest.
+//!
+//! A transaction has at most one object of each type of Kubernetes. An informer whose watch ends
+//! continues after the last revision that it has seen, and would miss the other objects of that one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -92,6 +95,7 @@ struct Run<'a> {
     outcome: Outcome,
     batch: Vec<Change>,
     batch_bytes: usize,
+    batch_types: BTreeSet<String>,
     done: u64,
     cluster: &'a dyn History,
     /// The objects that return, each with whether it is a root.
@@ -136,6 +140,7 @@ impl Plan {
             outcome,
             batch: Vec::new(),
             batch_bytes: 0,
+            batch_types: BTreeSet::new(),
             done: 0,
             cluster,
             returning,
@@ -167,10 +172,11 @@ impl Run<'_> {
         for stage in &plan.stages {
             self.pause(stage.pause)?;
             for family in &stage.families {
-                let members = || family.iter().map(|index| &plan.candidates[*index]);
-                self.make_room(family.len(), members().map(|member| member.bytes).sum())?;
-                for member in members() {
-                    self.push(plan.objects.read(member.offset)?.0)?;
+                if family.len() > 1 {
+                    self.flush()?;
+                }
+                for index in family {
+                    self.push(plan.objects.read(plan.candidates[*index].offset)?.0)?;
                 }
             }
         }
@@ -210,22 +216,25 @@ impl Run<'_> {
     }
 
     fn push(&mut self, change: Change) -> Result<()> {
-        self.make_room(1, change.bytes())?;
-        self.batch_bytes += change.bytes();
-        self.batch.push(change);
-        Ok(())
-    }
-
-    fn make_room(&mut self, keys: usize, bytes: usize) -> Result<()> {
-        if self.batch.len() + keys > BATCH_KEYS_MAX || self.batch_bytes + bytes > BATCH_BYTES_MAX {
+        let is_object = change.value.as_deref().is_none_or(|value| Object::parse(value).is_some());
+        let place = self.scope.registry.place(&change.key).filter(|_| is_object);
+        let type_name = place.map(|place| place.type_name());
+        if self.batch.len() == BATCH_KEYS_MAX
+            || self.batch_bytes + change.bytes() > BATCH_BYTES_MAX
+            || type_name.as_ref().is_some_and(|name| self.batch_types.contains(name))
+        {
             self.flush()?;
         }
+        self.batch_bytes += change.bytes();
+        self.batch_types.extend(type_name);
+        self.batch.push(change);
         Ok(())
     }
 
     fn flush(&mut self) -> Result<()> {
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
+        self.batch_types.clear();
         self.done += batch.len() as u64;
         self.write(batch)?;
         self.writer.advance(self.done);

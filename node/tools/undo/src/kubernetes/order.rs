@@ -1,6 +1,7 @@
 //! The order in which objects return. Controllers act on each write at once.
 //!
-//! - An owner and its dependents share a transaction, so that its controller creates no new ones.
+//! - An owner shares a transaction with its newest dependent of each type, and the others follow at
+//!   once, so that its controller creates no new ones.
 //! - The garbage collector caches that an owner is gone, and does not check that again. If it sees an
 //!   object before that object's owner, it examines the owner, and deletes it if the cache has the
 //!   owner's owner. So each level from the third on waits until it has seen the level above.
@@ -10,6 +11,7 @@
 //! - A Namespace comes last. Until then nothing can be created in it, so no controller can take the
 //!   name of an object that has yet to return.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -122,10 +124,22 @@ pub(crate) fn stages(registry: &Registry, candidates: &[Candidate]) -> Vec<Stage
         let family = families.entry((level, rank, head)).or_default();
         family.insert(if head == index { 0 } else { family.len() }, index);
     }
-    for ((level, ..), family) in families {
+    for ((level, ..), mut family) in families {
+        sort_dependents(registry, candidates, &mut family[1..]);
         stages[level].families.push(family);
     }
     stages
+}
+
+/// The newest of each type first, since that is the one which a controller would create again.
+fn sort_dependents(registry: &Registry, candidates: &[Candidate], dependents: &mut [usize]) {
+    dependents.sort_by_key(|index| Reverse(candidates[*index].created));
+    let mut types = BTreeSet::new();
+    let type_of =
+        |index: usize| registry.place(&candidates[index].key).map(|place| place.type_name());
+    let newest: BTreeSet<usize> =
+        dependents.iter().copied().filter(|index| types.insert(type_of(*index))).collect();
+    dependents.sort_by_key(|index| !newest.contains(index));
 }
 
 fn needs<'a>(registry: &Registry, candidates: &'a [Candidate]) -> Vec<Needs> {

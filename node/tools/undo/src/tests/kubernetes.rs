@@ -85,7 +85,7 @@ fn a_namespace_returns_last_and_from_before_its_deletion() {
         ),
         "{text}"
     );
-    assert_eq!(*store.log.borrow(), ["account token web web-1", "1s", "leaf shop", "1s"]);
+    assert_eq!(*store.log.borrow(), ["account token", "web web-1", "1s", "leaf shop", "1s"]);
     let mut expected = store.values(before);
     expected.retain(|key, _| !key.contains("pods") && !key.contains("shop-2"));
     assert_eq!(store.values(0), expected);
@@ -107,7 +107,7 @@ fn custom_objects_wait_for_their_definition_and_for_the_garbage_collector() {
     undo(&store, &format!("--resource=widgets.example.com --revision={before}"));
     assert_eq!(
         *store.log.borrow(),
-        ["widgets.example.com", "1s", "top middle", "40s", "low", "1s"]
+        ["widgets.example.com", "1s", "top", "middle", "40s", "low", "1s"]
     );
 }
 
@@ -221,6 +221,21 @@ fn the_keys_of_another_application_under_that_prefix_are_ordinary() {
 }
 
 #[test]
+fn a_revision_has_one_object_of_a_type_and_an_owner_has_its_newest_dependents() {
+    let store = Store::default();
+    plain(&store, "deployments/shop/web", "Deployment");
+    create(&store, "configmaps/shop/map", "ConfigMap", &[("Deployment", "web")], Value::Null);
+    for name in ["web-b", "web-c", "web-a"] {
+        let path = format!("replicasets/shop/{name}");
+        create(&store, &path, "ReplicaSet", &[("Deployment", "web")], Value::Null);
+    }
+    let before = store.revision();
+    store.delete_prefix("/registry/");
+    undo(&store, &format!("--namespace=shop --revision={before}"));
+    assert_eq!(*store.log.borrow(), ["web web-a map", "web-c", "web-b", "1s"]);
+}
+
+#[test]
 fn dependents_wait_until_the_garbage_collector_can_have_finished() {
     let store = Store::default();
     let renew = || plain(&store, "leases/kube-system/apiserver-a", "Lease");
@@ -262,7 +277,7 @@ fn encrypted_objects_come_after_their_possible_owners_and_before_their_dependent
     undo(&store, &format!("--namespace=shop --revision={before}"));
     assert_eq!(
         *store.log.borrow(),
-        ["owner web web-1", "1s", "owned", "1s", "older newer shop", "1s"]
+        ["owner", "web web-1", "1s", "owned", "1s", "older", "newer shop", "1s"]
     );
 }
 
