@@ -162,6 +162,8 @@ impl World {
 
     fn round(&self, compacts: bool) -> Times {
         self.kubectl(&["delete", "--wait=false", "namespace/shop", "crd/gadgets.example.com"]);
+        // The controller deletes the types in any order, and this one fills the collector's queue.
+        self.kubectl(&["delete", "--raw=/apis/example.com/v1/namespaces/shop/widgets"]);
         let held = ["get", "--namespace=shop", "configmaps", "--output=name"];
         eventually("the deletion", DEADLINE, || {
             let names = self.kubectl(&held);
@@ -324,7 +326,7 @@ fn create_objects(control: &Control, file: PathBuf, families: usize) {
         &[
             ("ConfigMap", "shop", "middle", Some(("Widget", "widget"))),
             ("ConfigMap", "shop", "side", Some(("Widget", "widget"))),
-            ("Gadget", "other", "part", Some(("Gadget", "gadget"))),
+            ("Gadget", "other", "part", None),
         ],
         &[
             ("ConfigMap", "shop", "leaf", Some(("ConfigMap", "middle"))),

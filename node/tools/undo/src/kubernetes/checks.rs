@@ -153,6 +153,29 @@ impl Checks<'_> {
                 ))?;
             }
         }
+        self.check_retries(candidates)
+    }
+
+    /// The collector retries an object that was in its queue when the type went, with pauses of up to
+    /// 1,000 seconds. When the object is back, it deletes it, because it has cached that the owner is gone.
+    fn check_retries(&self, candidates: &[Candidate]) -> Result<()> {
+        let returning = || candidates.iter().filter(|candidate| candidate.fate == Fate::Returns);
+        let keys: BTreeSet<&[u8]> = returning().map(|candidate| &candidate.key[..]).collect();
+        let uids: BTreeSet<&str> = returning().map(|candidate| &*candidate.object.uid).collect();
+        let is_at_risk = |candidate: &&Candidate| {
+            let place = self.registry.place(&candidate.key);
+            let definition = place.and_then(|place| self.registry.definition_of(&place));
+            definition.is_some_and(|key| keys.contains(&key[..]))
+                && candidate.object.owners.iter().any(|owner| uids.contains(&*owner.uid))
+        };
+        if let Some(candidate) = returning().find(is_at_risk)
+            && !self.ignores_running_deletion
+        {
+            bail!(
+                "the garbage collector may still be trying to delete {}, whose definition and owner were deleted, so nothing was written; restart kube-controller-manager, then add --ignore-running-deletion",
+                self.describe(&candidate.key, &candidate.object.kind)
+            );
+        }
         Ok(())
     }
 

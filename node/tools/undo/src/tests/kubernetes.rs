@@ -104,7 +104,9 @@ fn custom_objects_wait_for_their_definition_and_for_the_garbage_collector() {
     let before =
         create(&store, "example.com/widgets/low", "Widget", &[("Widget", "middle")], Value::Null);
     store.delete_prefix("/registry/");
-    undo(&store, &format!("--resource=widgets.example.com --revision={before}"));
+    let line = format!("--resource=widgets.example.com --revision={before}");
+    assert_has(&refusal(&store, &line), &["Widget low", "restart kube-controller-manager"]);
+    undo(&store, &format!("{line} --ignore-running-deletion"));
     assert_eq!(
         *store.log.borrow(),
         ["widgets.example.com", "1s", "top", "middle", "40s", "low", "1s"]
