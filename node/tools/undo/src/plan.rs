@@ -11,7 +11,9 @@ use bytes::Bytes;
 use readable::{escape, size};
 
 use crate::history::{Cursor, History, View, contradicts};
-use crate::kubernetes::checks::{Candidate, Checks, Survivors, before_deletion, still_running};
+use crate::kubernetes::checks::{
+    Candidate, Checks, Returning, Survivors, before_deletion, still_running,
+};
 use crate::kubernetes::order::{self, Stage};
 use crate::kubernetes::{Object, backlog};
 use crate::request::Request;
@@ -444,7 +446,7 @@ impl<'a> Draft<'a> {
         }
         plan.summary.notes.extend(notes.into_iter().map(str::to_owned));
         plan.candidates.retain(Candidate::is_written);
-        if plan.has_dependents() {
+        if Returning::of(&plan.candidates).has_dependents() {
             plan.summary.notes.insert(RESTART_NOTE.to_owned());
         }
         plan.stages = order::stages(&scope.registry, &plan.candidates);
@@ -502,13 +504,6 @@ impl Plan {
             .map(|fate| self.summary.count(fate))
             .iter()
             .sum()
-    }
-
-    /// Whether an object returns together with its owner.
-    pub(crate) fn has_dependents(&self) -> bool {
-        let all = || self.candidates.iter().filter(|candidate| candidate.fate == Fate::Returns);
-        let uids: BTreeSet<&str> = all().map(|candidate| &*candidate.object.uid).collect();
-        all().flat_map(|candidate| &candidate.object.owners).any(|owner| uids.contains(&*owner.uid))
     }
 
     /// The question that the user must confirm.

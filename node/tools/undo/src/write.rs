@@ -22,7 +22,7 @@ use bytes::Bytes;
 
 use crate::history::{History, View};
 use crate::kubernetes::Object;
-use crate::kubernetes::checks::{Candidate, address_conflicts};
+use crate::kubernetes::checks::{Candidate, Returning, address_conflicts};
 use crate::kubernetes::order::WATCH_DELAY;
 use crate::plan::{Plan, add_line};
 use crate::revisions::Revisions;
@@ -111,19 +111,16 @@ impl Plan {
         writer: &dyn Writer,
         lines_max: usize,
     ) -> Outcome {
-        let all = || self.candidates.iter().filter(|candidate| candidate.fate == Fate::Returns);
-        let keys: BTreeSet<&[u8]> = all().map(|candidate| &candidate.key[..]).collect();
-        let uids: BTreeSet<&str> = all().map(|candidate| &*candidate.object.uid).collect();
-        let is_dependent = |candidate: &Candidate| {
-            candidate.object.owners.iter().any(|owner| uids.contains(&*owner.uid))
-        };
+        let objects = Returning::of(&self.candidates);
         let is_root = |candidate: &Candidate| {
             let place = scope.registry.place(&candidate.key);
             let containers =
                 place.map(|place| scope.registry.containers_of(&place)).unwrap_or_default();
-            !is_dependent(candidate) && !containers.iter().any(|key| keys.contains(&key[..]))
+            !objects.has_owner_of(candidate)
+                && !containers.iter().any(|key| objects.keys.contains(&key[..]))
         };
-        let returning = all().map(|candidate| (&candidate.key[..], is_root(candidate))).collect();
+        let returning =
+            objects.all.iter().map(|candidate| (&candidate.key[..], is_root(candidate))).collect();
         let outcome = Outcome {
             failure: None,
             planned: self.writes(),
@@ -146,7 +143,7 @@ impl Plan {
             returning,
         };
         run.outcome.failure = run.write_all(self).and_then(|()| run.check_objects(self)).err();
-        if run.outcome.restored > 0 && self.has_dependents() {
+        if run.outcome.restored > 0 && objects.has_dependents() {
             run.outcome.summary.notes.insert(RESTART_NOTE.to_owned());
         }
         run.outcome

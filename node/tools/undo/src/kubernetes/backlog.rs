@@ -13,9 +13,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::checks::{Candidate, Checks};
+use super::checks::{Candidate, Checks, Returning};
 use crate::history::{Compacted, KeyRange, View};
-use crate::summary::Fate;
 
 /// With a fifth for the collector's other work.
 const TIME_PER_REQUEST: Duration = Duration::from_millis(30);
@@ -35,15 +34,13 @@ pub(crate) fn remaining(
     candidates: &[Candidate],
     generated: usize,
 ) -> Result<Duration> {
-    let returning = || candidates.iter().filter(|candidate| candidate.fate == Fate::Returns);
-    let uids: BTreeSet<&str> = returning().map(|candidate| &*candidate.object.uid).collect();
+    let returning = Returning::of(candidates);
     // An encrypted object may be a dependent, if it is not alone.
-    let is_dependent = |candidate: &&Candidate| {
-        candidate.object.is_opaque() && uids.len() > 1
-            || candidate.object.owners.iter().any(|owner| uids.contains(&*owner.uid))
-    };
-    let keys: Vec<&[u8]> =
-        returning().filter(is_dependent).map(|candidate| &candidate.key[..]).collect();
+    let dependents = returning.all.iter().filter(|candidate| {
+        candidate.object.is_opaque() && returning.uids.len() > 1
+            || returning.has_owner_of(candidate)
+    });
+    let keys: Vec<&[u8]> = dependents.map(|candidate| &candidate.key[..]).collect();
     if keys.is_empty() {
         return Ok(Duration::ZERO);
     }

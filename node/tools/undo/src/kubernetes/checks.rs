@@ -40,6 +40,32 @@ impl Candidate {
     }
 }
 
+/// The candidates that are missing and will be written, and what among them another one refers to.
+pub(crate) struct Returning<'a> {
+    pub(crate) all: Vec<&'a Candidate>,
+    pub(crate) keys: BTreeSet<&'a [u8]>,
+    pub(crate) uids: BTreeSet<&'a str>,
+}
+
+impl<'a> Returning<'a> {
+    pub(crate) fn of(candidates: &'a [Candidate]) -> Self {
+        let all: Vec<_> =
+            candidates.iter().filter(|candidate| candidate.fate == Fate::Returns).collect();
+        let keys = all.iter().map(|candidate| &candidate.key[..]).collect();
+        let uids = all.iter().map(|candidate| &*candidate.object.uid).collect();
+        Self { all, keys, uids }
+    }
+
+    pub(crate) fn has_owner_of(&self, candidate: &Candidate) -> bool {
+        candidate.object.owners.iter().any(|owner| self.uids.contains(&*owner.uid))
+    }
+
+    /// Whether an object returns together with its owner.
+    pub(crate) fn has_dependents(&self) -> bool {
+        self.all.iter().any(|candidate| self.has_owner_of(candidate))
+    }
+}
+
 /// The signs that a deletion is still running, from the objects that exist now.
 #[derive(Default)]
 pub(crate) struct Survivors {
@@ -159,16 +185,14 @@ impl Checks<'_> {
     /// The collector retries an object that was in its queue when the type went, with pauses of up to
     /// 1,000 seconds. When the object is back, it deletes it, because it has cached that the owner is gone.
     fn check_retries(&self, candidates: &[Candidate]) -> Result<()> {
-        let returning = || candidates.iter().filter(|candidate| candidate.fate == Fate::Returns);
-        let keys: BTreeSet<&[u8]> = returning().map(|candidate| &candidate.key[..]).collect();
-        let uids: BTreeSet<&str> = returning().map(|candidate| &*candidate.object.uid).collect();
+        let returning = Returning::of(candidates);
         let is_at_risk = |candidate: &&Candidate| {
             let place = self.registry.place(&candidate.key);
             let definition = place.and_then(|place| self.registry.definition_of(&place));
-            definition.is_some_and(|key| keys.contains(&key[..]))
-                && candidate.object.owners.iter().any(|owner| uids.contains(&*owner.uid))
+            definition.is_some_and(|key| returning.keys.contains(&key[..]))
+                && returning.has_owner_of(candidate)
         };
-        if let Some(candidate) = returning().find(is_at_risk)
+        if let Some(candidate) = returning.all.iter().copied().find(is_at_risk)
             && !self.ignores_running_deletion
         {
             bail!(
