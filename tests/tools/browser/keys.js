@@ -53,16 +53,14 @@ exports.keysThatWereDeletedEarlierHaveTheirLastValuesAndACommand = async ({ page
   assert.match(await page.textContent("#value code"), new RegExp(` --name=/gone/job-00007 --revision=${deletion - 1}$`));
 
   await click("#deleted", `List all at revision ${deletion - 1}`);
-  // On a busy machine a page ends early, but not before its first key.
-  await sees("#summary", new RegExp(`^The past: revision ${deletion - 1}. (120 keys|Keys 1 to \\d+ of 120)`));
-  const rows = await page.locator("#entries > div").allTextContents();
-  assert.ok(rows.every((row) => row.endsWith("deleted since")));
-  await click("#entries", "job-00000");
-  await sees("#text", "value of /gone/job-00000");
+  await sees("#summary", `The past: revision ${deletion - 1}. 120 keys.`);
+  assert.equal(await page.locator("#entries > div", { hasText: "deleted since" }).count(), 120);
+  await click("#entries", "job-00119");
+  await sees("#text", "value of /gone/job-00119");
   await runs(await page.textContent("#deleted code"));
   await sees("#state", "Current value");
   await click("#summary", "Show the present");
-  await sees("#summary", /^(120 keys|Keys 1 to \d+ of 120)/);
+  await sees("#summary", /^120 keys/);
 };
 
 exports.aDeletedNamespaceHasACommandForAllItsObjects = async ({ page, open, sees, store }) => {
@@ -184,7 +182,7 @@ exports.updatesKeepTheFocusTheScrollPositionAndTheOpenRevision = async ({ page, 
   await write(1);
   await store.del("/busy/00020");
   await sees("#text", "write 1");
-  await sees("#summary", /^(58 keys|Keys 1 to \d+ of 58)/);
+  await sees("#summary", "58 keys");
   await sees("#deleted", "/busy/00020");
   assert.deepEqual(await positions(), ["00030", 500, 1]);
 
@@ -201,10 +199,10 @@ exports.aLargeFolderHasACountAndCanBeEnteredAnywhere = async ({ page, open, sees
   await open({ view: "keys", prefix: "/many/" });
   await sees("#summary", /^Keys 1 to \d+ of 20,000/);
   await click("#pages", "Next page");
-  await sees("#summary", /^Keys (?!1 )\d+ to /);
+  await sees("#summary", /^Keys \d\d+ to /);
   await page.fill("#from", "1999");
   await page.press("#from", "Enter");
-  await sees("#summary", /^Keys 19,991 to [\d,]+ of 20,000/);
+  await sees("#summary", "Keys 19,991 to 20,000 of 20,000");
 };
 
 exports.keysThatDifferInSpacesLookDifferent = async ({ page, open, sees, store }) => {

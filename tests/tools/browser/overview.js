@@ -85,7 +85,7 @@ exports.aConnectionThatHangsShowsNothingAsCurrent = async ({ page, link, open, s
   await sees("#state .latest", "Current value");
   link.isStalled = true;
   await store.put("/app/hot/k", "newer");
-  await page.locator("#state .latest").waitFor({ state: "hidden", timeout: 20_000 });
+  await page.locator("#state .latest").waitFor({ state: "hidden", timeout: 10_000 });
   for (const id of ["value", "folder", "deleted", "changes"]) await sees(`#${id}-status`, "Not current: this is from");
   link.isStalled = false;
   await sees("#text", "newer");
