@@ -27,6 +27,9 @@ fn a_rollout_stops_no_sick_voter_that_the_quorum_needs() {
         return;
     };
     let mut wanted = spec(3);
+    // Until the other follower is gone, the quorum can spare the sick one, and the operator would replace it.
+    let soon = json!({"membership": wanted["membership"]});
+    wanted["membership"]["replaceFailedAfter"] = json!("10m");
     let databases = SlowDisks::install_for(world, "sick-voter", "snap/db", &mut wanted);
     let cluster = Cluster::with_member_proxy(world, "sick-voter", &wanted);
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
@@ -47,6 +50,10 @@ fn a_rollout_stops_no_sick_voter_that_the_quorum_needs() {
     databases.delay(sick, HANGS_MS);
     cluster.until_waiting("DiskFailing", STEP);
     cluster.lose_volume(lost);
+    cluster.until("the loss of the other follower", STEP, |object| {
+        object["status"]["quorum"]["healthyVoters"] == 1
+    });
+    cluster.patch(&soon);
     cluster.until_waiting("QuorumUnsafe", STEP);
     assert_refuses_restart(
         &cluster,
