@@ -95,8 +95,7 @@ fn read_log(dir: &Path, applied: u64) -> Result<Log, wal::Error> {
     if !wal::exists(&RealDisk, dir)? {
         return Ok(Log::Unusable(format!("{} contains no log", dir.display())));
     }
-    let snapshots = wal::valid_snapshots(&RealDisk, dir)?;
-    let snapshot = snapshots.into_iter().max_by_key(|record| record.index).unwrap_or_default();
+    let snapshot = last_snapshot(dir)?;
     let log = wal::read(&RealDisk, dir, &snapshot)?;
     let last = log.entries.last().map_or(snapshot.index, |entry| entry.index);
     if last < applied {
@@ -105,6 +104,17 @@ fn read_log(dir: &Path, applied: u64) -> Result<Log, wal::Error> {
         )));
     }
     Ok(Log::Intact { member: MemberId(log.metadata.node_id), cluster: log.metadata.cluster_id })
+}
+
+/// The last term in the log. It takes no lock, so it cannot disturb a member that starts.
+pub(crate) fn term(storage: &Storage) -> Result<u64, wal::Error> {
+    let dir = storage.wal_dir();
+    Ok(wal::read(&RealDisk, &dir, &last_snapshot(&dir)?)?.hard_state.term)
+}
+
+fn last_snapshot(dir: &Path) -> Result<wal::SnapshotRecord, wal::Error> {
+    let snapshots = wal::valid_snapshots(&RealDisk, dir)?;
+    Ok(snapshots.into_iter().max_by_key(|record| record.index).unwrap_or_default())
 }
 
 /// The directory of the old files. It has the layout of a data directory, for etcdutl and `explain`.

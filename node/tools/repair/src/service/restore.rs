@@ -5,22 +5,26 @@
 //! finds the other, or the member that it has started.
 
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use futures::future::join_all;
-use server::config::Config;
+use server::config::{Config, Storage};
 use tokio::net::TcpStream;
 use tokio::runtime::Builder;
 
-use crate::directory::Claim;
+use crate::directory::{self, Claim};
 use crate::run::{check_settings, other_peers, show};
 use crate::settings::Settings;
 use crate::unit::Unit;
 
 /// A machine that accepts no connection within this time counts as lost.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Unless the unit has `Type=notify`, systemd does not wait while the member reads its database.
+const START_TIME_MAX: Duration = Duration::from_secs(300);
+const START_POLL: Duration = Duration::from_millis(100);
 
 /// The flags of `quorate-backup restore` that select the data. That program checks their values.
 #[derive(Args)]
@@ -67,10 +71,31 @@ pub(super) fn run(flags: &Flags, settings: &Settings, unit: &Unit) -> Result<()>
         );
     }
     unit.take_files(&config.storage)?;
+    let restored_term = directory::term(&config.storage).context("cannot read the restored log")?;
     drop(claim);
     unit.start()?.wait()?;
+    await_election(&config.storage, restored_term)?;
     show("restored", &format!("{} runs as a cluster of one", config.cluster.name));
     show("next", "check the keys, then run `quorate service join` on the other machines");
+    Ok(())
+}
+
+/// A new term in the restored log proves that the member runs on these files. A unit with its own view
+/// of the file system, as with `BindPaths=`, would start an empty member instead.
+fn await_election(storage: &Storage, restored_term: u64) -> Result<()> {
+    let dir = storage.data_dir.display();
+    let is_elected = || directory::term(storage).is_ok_and(|term| term > restored_term);
+    if !is_elected() {
+        show("waiting", &format!("until etcd.service runs on {dir}"));
+    }
+    let start = Instant::now();
+    while !is_elected() {
+        ensure!(
+            start.elapsed() < START_TIME_MAX,
+            "etcd.service has not used the restored data in {dir} for {START_TIME_MAX:?}, and may serve other data; add no member, and look for its directory in `journalctl --unit etcd`"
+        );
+        std::thread::sleep(START_POLL);
+    }
     Ok(())
 }
 

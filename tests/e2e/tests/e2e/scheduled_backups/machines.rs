@@ -51,6 +51,10 @@ fn one_command_on_each_machine_restores_three_voters() {
     fs::remove_file(first.dir.join("broken")).unwrap();
     first.fails(&join, "the member has data");
     first.spawn(&restore);
+    // `systemctl` has succeeded, but no member runs on the restored files yet.
+    first.await_output("until etcd.service runs on");
+    assert!(!first.log.text().contains("runs as a cluster of one"), "{}", first.log.text());
+    first.has_succeeded().unwrap_err();
     eventually("the restore", DEADLINE, || first.has_succeeded());
     first.member.wait_ready();
     first.fails(&restore, "has the member's peer port");
