@@ -3,8 +3,9 @@
 //! A key takes between one and three times its size in the database. So a plan is refused if the lower
 //! figure does not fit, and the writes stop if the higher one may not.
 
-use std::cell::Cell;
-use std::time::Duration;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use readable::size;
@@ -31,8 +32,30 @@ pub(super) struct Room {
     /// The size at which the writes stop.
     limit: u64,
     used: Cell<u64>,
-    /// The most that the writes since the last status can have added.
-    unseen: Cell<u64>,
+    /// The writes that the last status may lack, oldest first.
+    unseen: RefCell<Unseen>,
+}
+
+#[derive(Default)]
+struct Unseen {
+    /// When each transaction began, and the most that it can have added.
+    writes: VecDeque<(Instant, u64)>,
+    bytes: u64,
+}
+
+impl Unseen {
+    fn push(&mut self, began: Instant, bytes: u64) {
+        self.writes.push_back((began, bytes));
+        self.bytes += bytes;
+    }
+
+    /// Drops the writes that a status has if it was requested at this time. A transaction has ended
+    /// when the next one begins, so the last one stays.
+    fn pass(&mut self, requested: Instant) {
+        while self.writes.get(1).is_some_and(|(next, _)| *next + COMMIT_DELAY <= requested) {
+            self.bytes -= self.writes.pop_front().map_or(0, |(_, bytes)| bytes);
+        }
+    }
 }
 
 impl Room {
@@ -45,7 +68,7 @@ impl Room {
             quota,
             limit: quota - reserve,
             used: Cell::new(used),
-            unseen: Cell::new(0),
+            unseen: RefCell::default(),
         }))
     }
 
@@ -63,17 +86,27 @@ impl Room {
     /// Fails unless a transaction is sure to fit.
     pub(super) fn take(&self, cluster: &Cluster<'_>, keys: u64, bytes: u64) -> Result<()> {
         let needed = GROWTH_FACTOR_MAX * (bytes + keys * RECORD_BYTES);
-        if self.unseen.get() + needed > self.free().min(UNSEEN_BYTES_MAX) {
+        let mut unseen = self.unseen.borrow_mut();
+        let fits = |unseen: &Unseen| unseen.bytes + needed <= self.free().min(UNSEEN_BYTES_MAX);
+        // Far below the quota, a status that lacks the last writes is enough, and nothing waits.
+        if !fits(&unseen) {
+            let requested = Instant::now();
+            if let Some(used) = cluster.used_bytes()? {
+                self.used.set(used);
+                unseen.pass(requested);
+            }
+        }
+        if !fits(&unseen) {
             std::thread::sleep(COMMIT_DELAY);
-            self.used.set(cluster.used_bytes()?.unwrap_or(self.used.get() + self.unseen.get()));
-            self.unseen.set(0);
+            self.used.set(cluster.used_bytes()?.unwrap_or(self.used.get() + unseen.bytes));
+            *unseen = Unseen::default();
             ensure!(
                 needed <= self.free(),
                 "the store is too full for the rest: {}; {ADVICE}",
                 self.describe()
             );
         }
-        self.unseen.update(|unseen| unseen + needed);
+        unseen.push(Instant::now(), needed);
         Ok(())
     }
 
@@ -83,5 +116,23 @@ impl Room {
 
     fn describe(&self) -> String {
         format!("{} of the quota of {} are in use", size(self.used.get()), size(self.quota))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_has_only_the_writes_that_ended_a_commit_delay_before_it() {
+        let start = Instant::now();
+        let mut unseen = Unseen::default();
+        for (delays, bytes) in [(0, 1), (2, 10), (3, 100)] {
+            unseen.push(start + COMMIT_DELAY * delays, bytes);
+        }
+        for (delays, bytes) in [(2, 111), (3, 110), (9, 100)] {
+            unseen.pass(start + COMMIT_DELAY * delays);
+            assert_eq!(unseen.bytes, bytes, "after {delays}");
+        }
     }
 }
