@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use client::Security;
 
-use crate::flags::{Flags, boolean, duration};
+use crate::flags::{Flags, TlsFlags, boolean, duration};
 use crate::login::{Credentials, Login, Password, User};
 use crate::target::Target;
 use crate::variables::Variables;
@@ -77,18 +77,7 @@ impl Flags {
     /// # Errors
     /// A variable is invalid.
     pub fn with_variables(&self, variables: &Variables) -> Result<Flags> {
-        let mut flags = self.clone();
-        let tls = &mut flags.tls;
-        tls.cacert = variables.path(&tls.cacert, "ETCDCTL_CACERT");
-        tls.cert = variables.path(&tls.cert, "ETCDCTL_CERT");
-        tls.key = variables.path(&tls.key, "ETCDCTL_KEY");
-        tls.insecure_skip_tls_verify = variables.parsed(
-            tls.insecure_skip_tls_verify,
-            "ETCDCTL_INSECURE_SKIP_TLS_VERIFY",
-            boolean,
-        )?;
-        flags.user = variables.text(&self.user, "ETCDCTL_USER")?;
-        Ok(flags)
+        Ok(Flags { tls: self.tls(variables)?, user: self.user(variables)?, ..self.clone() })
     }
 
     /// Whether a flag names the endpoints, directly or through DNS.
@@ -140,17 +129,27 @@ impl Flags {
         Ok(endpoints)
     }
 
-    fn security(&self, variables: &Variables) -> Result<Security> {
+    fn tls(&self, variables: &Variables) -> Result<TlsFlags> {
         let name = "ETCDCTL_INSECURE_SKIP_TLS_VERIFY";
         let skips = variables.parsed(self.tls.insecure_skip_tls_verify, name, boolean)?;
+        Ok(TlsFlags {
+            cacert: variables.path(&self.tls.cacert, "ETCDCTL_CACERT"),
+            cert: variables.path(&self.tls.cert, "ETCDCTL_CERT"),
+            key: variables.path(&self.tls.key, "ETCDCTL_KEY"),
+            insecure_skip_tls_verify: skips,
+        })
+    }
+
+    fn user(&self, variables: &Variables) -> Result<Option<String>> {
+        Ok(variables.text(&self.user, "ETCDCTL_USER")?)
+    }
+
+    fn security(&self, variables: &Variables) -> Result<Security> {
+        let tls = self.tls(variables)?;
+        let skips = tls.insecure_skip_tls_verify == Some(true);
         let name = "ETCDCTL_INSECURE_TRANSPORT";
         let is_insecure = variables.parsed(self.insecure_transport, name, boolean)?;
-        let security = Security::new(
-            variables.path(&self.tls.cacert, "ETCDCTL_CACERT"),
-            variables.path(&self.tls.cert, "ETCDCTL_CERT"),
-            variables.path(&self.tls.key, "ETCDCTL_KEY"),
-            skips == Some(true),
-        )?;
+        let security = Security::new(tls.cacert, tls.cert, tls.key, skips)?;
         if is_insecure == Some(false) {
             return Ok(security.with_tls_by_default());
         }
@@ -163,7 +162,7 @@ impl Flags {
         {
             return Ok(Credentials::Token(token));
         }
-        let Some(user) = variables.text(&self.user, "ETCDCTL_USER")? else {
+        let Some(user) = self.user(variables)? else {
             if self.password_file.is_some() {
                 let text = "--password-file needs a user: set --user or ETCDCTL_USER";
                 return Err(cli::usage(text).into());
