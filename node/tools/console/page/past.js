@@ -36,7 +36,7 @@ function burst({ first, last, count, prefix, keys, stored, undo: how, undo_names
     html("summary", {}, count > 1 && html("b", {}, plural(count, first === last ? "key" : "deletion"), prefix && `${first === last ? "" : " of keys"} that begin with `), name(prefix), note(` at ${when}`)),
     undo(count > 1 ? `This restores these keys as they were at revision ${before}:` : "This restores the key:", how),
     first < last && html("p", { class: "note" }, "A key that was written after that revision needs its own command; select it."),
-    html("p", { class: "note" }, "Keys whose lease has ended, Pods and Events do not return."),
+    html("p", { class: "note" }, "Before it writes, the command lists what does not return, such as keys whose lease has ended."),
     howNamespace && undo("This key is only the Namespace. This command finds the deletion of all its objects:", howNamespace),
     html("p", { class: "note" }, stored
       ? count > 1 ? "Select a key for its last value." : "Select the key for its last value."

@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
 use crate::search::{self, Searches};
-use crate::store::{Keys, Store};
+use crate::store::{Denied, Keys, Store};
 use crate::undo::Undo;
 use crate::{changes, cluster, folder, guard, key, space, value};
 
@@ -120,7 +120,11 @@ async fn route(console: &Console, uri: &Uri) -> Result<Option<Value>> {
         "/api/key" | "/api/history" | "/api/value" => parameter(uri, "key"),
         _ => return Ok(None),
     };
-    let store = Store::open(session, &name).await.inspect_err(|_| searches.forget())?;
+    let store = Store::open(session, &name).await.inspect_err(|error| {
+        if !error.is::<Denied>() {
+            searches.forget();
+        }
+    })?;
     let mut value = match uri.path() {
         "/api/keys" => folder::list(&store, &name, &parameter(uri, "from"), number("at")).await?,
         "/api/deleted" => {

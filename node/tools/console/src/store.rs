@@ -43,6 +43,11 @@ pub(crate) enum Keys {
 #[error("revision {0} is compacted; only a backup still has it")]
 pub(crate) struct Compacted(pub i64);
 
+/// The error of a read that the user's roles do not allow.
+#[derive(Debug, thiserror::Error)]
+#[error("permission denied; enter a prefix that a role of the console's user may read")]
+pub(crate) struct Denied;
+
 impl Store {
     /// Selects a member that is up to date, or else any. The user must be allowed to read `key`.
     pub(crate) async fn open(session: &Session, key: &[u8]) -> Result<Store> {
@@ -111,11 +116,7 @@ impl Store {
 
 /// Replaces the error of a denial with one that has the next step.
 pub(crate) fn with_remedy(error: anyhow::Error) -> anyhow::Error {
-    if error.to_string().contains("permission denied") {
-        anyhow!("permission denied; enter a prefix that a role of the console's user may read")
-    } else {
-        error
-    }
+    if error.to_string().contains("permission denied") { Denied.into() } else { error }
 }
 
 impl Keys {
