@@ -156,7 +156,14 @@ async fn publish(member: Arc<Member>, raft_client: Arc<RaftClient>) {
             versions::exclude_old_members(&member).await?;
             member.propose_own(&raft_client, request).await
         };
-        match published.await {
+        let mut replacements = member.state.replacements();
+        let result = tokio::select! {
+            biased;
+            result = published => result,
+            // A snapshot may contain the entry. It is then never applied here, and gets no reply.
+            Ok(()) = replacements.changed() => continue,
+        };
+        match result {
             // The member has caught up, so it has also applied the deletions of keys.
             Ok(_) if refuses_v2_keys(&member) => {
                 return member.lifecycle.fatal(v2_keys::WouldDrop.to_string());

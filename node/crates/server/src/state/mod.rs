@@ -108,6 +108,7 @@ impl State {
 /// applier about changes that other components wait for.
 pub struct CurrentState {
     current: RwLock<Arc<State>>,
+    replacements: watch::Sender<()>,
     membership_changes: watch::Sender<u64>,
     compacted: watch::Sender<i64>,
 }
@@ -117,6 +118,7 @@ impl CurrentState {
     pub fn new(state: State) -> CurrentState {
         CurrentState {
             current: RwLock::new(Arc::new(state)),
+            replacements: watch::Sender::new(()),
             membership_changes: watch::Sender::new(0),
             compacted: watch::Sender::new(0),
         }
@@ -130,6 +132,12 @@ impl CurrentState {
     /// Replaces all stores, after a snapshot was received.
     pub fn replace(&self, state: State) {
         *self.current.write() = Arc::new(state);
+        self.replacements.send_replace(());
+    }
+
+    /// Changes with each later [`CurrentState::replace`].
+    pub(crate) fn replacements(&self) -> watch::Receiver<()> {
+        self.replacements.subscribe()
     }
 
     /// Called by the applier after each conf change and each received snapshot.

@@ -1,8 +1,11 @@
-//! Learners that cannot catch up: the leader's log and the error of the promotion name the reason.
+//! Learners that catch up, and those that cannot: the leader's log and the error of the promotion then
+//! name the reason.
 
 use std::process::Command;
+use std::time::Duration;
 
-use testkit::{Cluster, Kind, Spec, report_skipped_test};
+use testkit::proxy::{Proxy, Route};
+use testkit::{Cluster, Kind, Spec, eventually, report_skipped_test};
 
 use super::{MISSING, assert_documented, assert_reason, id_of, refused_promotion};
 
@@ -22,6 +25,36 @@ fn put(cluster: &Cluster, key: &str, bytes: usize) {
     stdin.write_all(&vec![b'v'; bytes]).expect("etcdctl reads its input");
     drop(stdin);
     assert!(child.wait().expect("the child process exists").success());
+}
+
+/// Only the snapshot needs a connection from the leader, so it comes late, and contains the learner's
+/// first proposal.
+#[test]
+fn a_learner_that_joins_through_a_snapshot_waits_for_no_timeout() {
+    let spec = Spec::of(Kind::Quorate, 1).flag("--snapshot-count=5");
+    let Some(mut cluster) = Cluster::start(&spec.flag("--snapshot-catchup-entries=1")) else {
+        return report_skipped_test("learner_snapshot", MISSING);
+    };
+    for n in 0..12 {
+        put(&cluster, &format!("k{n}"), 8);
+    }
+    let etcdctl = cluster.members[0].etcdctl();
+    let hidden = format!("127.0.0.1:{}", testkit::ports::free());
+    // A proposal then has 25 s, which a busy machine does not need.
+    let flags = [format!("--listen-peer-urls=http://{hidden}"), "--election-timeout=10000".into()];
+    let learner = cluster.add_member(Kind::Quorate, &flags);
+    let urls = format!("--peer-urls={}", learner.peer_url);
+    etcdctl.ok(&["member", "add", &learner.name, "--learner", &urls]);
+    learner.spawn();
+    eventually("the learner's proposal", Duration::from_secs(60), || {
+        let members = etcdctl.ok(&["member", "list"]);
+        members.contains(&learner.client_url).then_some(()).ok_or(members)
+    });
+    let advertised = learner.peer_url.trim_start_matches("http://");
+    let _proxy = Proxy::start(advertised, move |_| Some(Route::to(&hidden)));
+    learner.wait_ready();
+    let log = learner.log_text();
+    assert!(log.contains("applied snapshot") && !log.contains("failed to publish"), "{log}");
 }
 
 #[test]
