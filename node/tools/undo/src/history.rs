@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use anyhow::{Result, ensure};
 use api::mvccpb::KeyValue;
@@ -23,6 +24,26 @@ pub trait History {
     /// # Errors
     /// [`Compacted`], or any failure to read.
     fn page(&self, range: &KeyRange, revision: i64, limit: usize) -> Result<Page>;
+}
+
+/// The running cluster.
+pub trait Live: History {
+    /// The current revision.
+    ///
+    /// # Errors
+    /// Any failure to read.
+    fn revision(&self) -> Result<i64>;
+
+    /// Calls `visit` with the key and the revision of each deletion that is not compacted.
+    ///
+    /// # Errors
+    /// Any failure to read.
+    fn deletions(
+        &self,
+        range: &KeyRange,
+        revisions: RangeInclusive<i64>,
+        visit: &mut dyn FnMut(&[u8], i64),
+    ) -> Result<()>;
 }
 
 /// Keys in order, and whether the range may have more.

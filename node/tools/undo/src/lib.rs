@@ -28,7 +28,7 @@ mod unread;
 mod write;
 
 pub use bursts::Bursts;
-pub use history::{Compacted, History, KeyRange, Page, View, contradicts};
+pub use history::{Compacted, History, KeyRange, Live, Page, View, contradicts};
 pub use listing::{Burst, Listing};
 pub use plan::{Plan, Planner};
 pub use request::{Request, Since, parse_time};

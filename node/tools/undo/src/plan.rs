@@ -10,7 +10,7 @@ use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use readable::{escape, size};
 
-use crate::history::{Cursor, History, View, contradicts};
+use crate::history::{Cursor, History, Live, View, contradicts};
 use crate::kubernetes::checks::{
     Candidate, Checks, Returning, Survivors, before_deletion, still_running,
 };
@@ -35,7 +35,7 @@ pub struct Planner<'a> {
     /// The earlier revisions, from wherever they come.
     pub past: &'a dyn History,
     /// The running cluster.
-    pub cluster: &'a dyn History,
+    pub cluster: &'a dyn Live,
     /// Whether a lease still exists.
     pub has_lease: &'a dyn Fn(i64) -> Result<bool>,
     /// Called with the number of keys that were compared so far.
@@ -68,8 +68,6 @@ struct Draft<'a> {
     survivors: Survivors,
     leases: BTreeMap<i64, bool>,
     compared: u64,
-    /// The deleted objects that had an owner and do not return.
-    generated: usize,
 }
 
 /// One key in the last good state, at the revision of `--until`, and now.
@@ -122,12 +120,11 @@ impl Planner<'_> {
         };
         checks.run(&mut draft.plan.candidates, &draft.survivors)?;
         if !ignores_running_deletion {
-            draft.plan.backlog =
-                backlog::remaining(&checks, &draft.plan.candidates, draft.generated)?;
+            draft.plan.backlog = backlog::remaining(&checks, self.cluster, &draft.plan.candidates)?;
         }
         if let seconds @ 2.. = draft.plan.backlog.as_secs() {
             draft.plan.summary.notes.insert(format!(
-                "The deletion is recent, and the garbage collector may still be busy with it, so the writes wait {seconds} s."
+                "The deletion is recent, and the garbage collector may still be busy with it, so the writes wait {seconds} s, or longer while other deletions go on."
             ));
         }
         draft.finish(format!("The plan for {scope}, from revision {revision}:"))
@@ -193,7 +190,6 @@ impl<'a> Draft<'a> {
             survivors: Survivors::default(),
             leases: BTreeMap::new(),
             compared: 0,
-            generated: 0,
         })
     }
 
@@ -329,7 +325,6 @@ impl<'a> Draft<'a> {
         if is_pod && now.is_none() && object.owners.is_empty() && !object.is_opaque() {
             self.note(Fate::BarePod, &then, "");
         } else if is_pod || place.is_generated() || object.lists_pods || then.lease != 0 {
-            self.generated += usize::from(now.is_none() && !object.owners.is_empty());
             self.note(Fate::Generated, &then, "");
         } else if let Some(intact) = before_deletion(view, then.clone())? {
             if object.is_terminating && place.is_container() {
@@ -356,6 +351,7 @@ impl<'a> Draft<'a> {
             created: then.create_revision,
             offset: self.plan.objects.push(&change)?,
             bytes: change.bytes(),
+            has_revived_owner: false,
             fate,
             remark,
         };
@@ -508,7 +504,12 @@ impl Plan {
 
     /// The question that the user must confirm.
     pub fn question(&self) -> String {
-        format!("Write {} ({})?", keys(self.writes()), size(self.bytes))
+        let deleted = self.summary.count(Fate::Deleted);
+        match self.writes() - deleted {
+            0 => format!("Delete {}?", keys(deleted)),
+            written if deleted > 0 => format!("Delete {}, and write {written}?", keys(deleted)),
+            written => format!("Write {} ({})?", keys(written), size(self.bytes)),
+        }
     }
 }
 

@@ -20,10 +20,10 @@ use api::etcdserverpb::{
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 
-use crate::history::{History, View};
-use crate::kubernetes::Object;
+use crate::history::{History, Live, View};
 use crate::kubernetes::checks::{Candidate, Returning, address_conflicts};
 use crate::kubernetes::order::WATCH_DELAY;
+use crate::kubernetes::{Object, backlog};
 use crate::plan::{Plan, add_line};
 use crate::revisions::Revisions;
 use crate::scope::Scope;
@@ -97,7 +97,7 @@ struct Run<'a> {
     batch_bytes: usize,
     batch_types: BTreeSet<String>,
     done: u64,
-    cluster: &'a dyn History,
+    cluster: &'a dyn Live,
     /// The objects that return, each with whether it is a root.
     returning: BTreeMap<&'a [u8], bool>,
 }
@@ -107,7 +107,7 @@ impl Plan {
     pub fn write(
         &self,
         scope: &Scope,
-        cluster: &dyn History,
+        cluster: &dyn Live,
         writer: &dyn Writer,
         lines_max: usize,
     ) -> Outcome {
@@ -158,7 +158,9 @@ impl Run<'_> {
             self.push(change)?;
             offset = next;
         }
-        self.pause(plan.backlog)?;
+        self.flush()?;
+        let pause = |time| self.writer.pause(time);
+        backlog::wait(&self.scope.registry, self.cluster, plan.backlog, &pause)?;
         // The prompt may have been open for a long time.
         let now = View { history: self.cluster, revision: 0 };
         if let Some((_, conflict)) =
@@ -407,10 +409,11 @@ impl Outcome {
     /// The result, and how to undo it. `command` is this command with the flags that select the
     /// cluster and the keys.
     pub fn text(&self, command: &str) -> String {
+        let verb = if self.is_revert { "changed" } else { "written" };
         let mut text = if self.restored == self.planned {
-            format!("Done: {} written.\n", keys(self.restored))
+            format!("Done: {} {verb}.\n", keys(self.restored))
         } else {
-            format!("{} of {} written.\n", self.restored, keys(self.planned))
+            format!("{} of {} {verb}.\n", self.restored, keys(self.planned))
         };
         let _ = write!(text, "{}", self.summary);
         let Some((first, last)) = self.revisions.bounds() else { return text };

@@ -1,21 +1,25 @@
 //! The running cluster. Every call may be repeated, so a member that fails is replaced by the next.
 
 use std::cell::{Cell, RefCell};
+use std::ops::{ControlFlow, RangeInclusive};
 use std::time::{Duration, Instant};
 
-use ::undo::{Answer, Compacted, History, KeyRange, Page, Scope, Writer};
+use ::undo::{Answer, Compacted, History, KeyRange, Live, Page, Scope, Writer};
 use anyhow::{Result, anyhow, bail, ensure};
 use api::Code;
 use api::etcdserverpb as pb;
+use api::mvccpb::Event;
 use client::{Connection, Error};
-use connect::{Cause, Defaults, Failure, Link, Target, Variables, summarize, within};
+use connect::{
+    Cause, Defaults, Failure, Link, Replay, ReplayError, Step, Target, Variables, summarize, within,
+};
 use prost::Message;
 use readable::printable;
 use replica::wait;
 
 use super::Flags;
 use super::interrupt::Interrupt;
-use super::room::Room;
+use super::room::{Room, Sizes};
 use crate::progress::Progress;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -91,11 +95,6 @@ impl<'a> Cluster<'a> {
         format!("{:016x}", self.id.get().unwrap_or_default())
     }
 
-    pub(super) fn revision(&self) -> Result<i64> {
-        let response: pb::RangeResponse = self.call(RANGE, &self.probe(0))?;
-        Ok(response.header.map_or(0, |header| header.revision))
-    }
-
     /// The oldest revision that can be read. No call returns it, so this is a binary search.
     pub(super) fn oldest_revision(&self) -> Result<i64> {
         let mut compacted = 0;
@@ -125,8 +124,11 @@ impl<'a> Cluster<'a> {
     }
 
     /// `None` if the user lacks the permission for the status.
-    pub(super) fn used_bytes(&self) -> Result<Option<u64>> {
-        Ok(self.status()?.and_then(|status| u64::try_from(status.db_size_in_use).ok()))
+    pub(super) fn sizes(&self) -> Result<Option<Sizes>> {
+        Ok(self.status()?.and_then(|status| {
+            let used = u64::try_from(status.db_size_in_use).ok()?;
+            Some(Sizes { used, file: u64::try_from(status.db_size).ok()? })
+        }))
     }
 
     /// etcd 3.5 has it only among its metrics.
@@ -151,8 +153,22 @@ impl<'a> Cluster<'a> {
         Ok(self.try_call("/etcdserverpb.Maintenance/Status", &request)?.result.ok())
     }
 
+    /// Reads past events up to a revision.
+    pub(super) fn replay(
+        &self,
+        watch: pb::WatchCreateRequest,
+        last: i64,
+        receive: impl FnMut(Step) -> ControlFlow<()>,
+    ) -> Result<()> {
+        let replay = Replay { watch, last, response_bytes_max: usize::MAX };
+        match wait(replay.run(&mut self.connection()?, receive)) {
+            Err(ReplayError::Call(error)) => Err(self.explain(&error)),
+            other => Ok(other?),
+        }
+    }
+
     /// A connection for a stream.
-    pub(super) fn connection(&self) -> Result<Connection> {
+    fn connection(&self) -> Result<Connection> {
         // This also replaces a connection that has ended, and a token that has expired.
         self.revision()?;
         let link = self.link().map_err(|error| self.explain(&error))?;
@@ -276,6 +292,36 @@ impl History for Cluster<'_> {
                 Err(error) => return Err(self.explain(&error)),
             }
         }
+    }
+}
+
+impl Live for Cluster<'_> {
+    fn revision(&self) -> Result<i64> {
+        let response: pb::RangeResponse = self.call(RANGE, &self.probe(0))?;
+        Ok(response.header.map_or(0, |header| header.revision))
+    }
+
+    fn deletions(
+        &self,
+        range: &KeyRange,
+        revisions: RangeInclusive<i64>,
+        visit: &mut dyn FnMut(&[u8], i64),
+    ) -> Result<()> {
+        let watch = pb::WatchCreateRequest {
+            key: range.start.clone(),
+            range_end: range.end.clone(),
+            start_revision: *revisions.start(),
+            filters: vec![pb::watch_create_request::FilterType::Noput.into()],
+            ..pb::WatchCreateRequest::default()
+        };
+        self.replay(watch, *revisions.end(), |step| {
+            if let Step::Event(Event { kv: Some(pair), .. }) = step
+                && revisions.contains(&pair.mod_revision)
+            {
+                visit(&pair.key, pair.mod_revision);
+            }
+            ControlFlow::Continue(())
+        })
     }
 }
 

@@ -9,7 +9,9 @@ use std::io::{self, Write as _};
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use ::undo::{Bursts, Compacted, History, KeyRange, Listing, Page, Scope, View, contradicts};
+use ::undo::{
+    Bursts, Compacted, History, KeyRange, Listing, Live as _, Page, Scope, View, contradicts,
+};
 use anyhow::{Context as _, Result, bail, ensure};
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};

@@ -3,12 +3,11 @@
 
 use std::ops::ControlFlow;
 
-use ::undo::{Bursts, Listing, Scope, Since};
+use ::undo::{Bursts, Listing, Live as _, Scope, Since};
 use anyhow::{Context as _, Result};
 use api::etcdserverpb::WatchCreateRequest;
-use connect::{Replay, ReplayError, Step};
+use connect::Step;
 use jiff::{SignedDuration, Timestamp};
-use replica::wait;
 
 use super::backups::{Archive, Backups, name_of};
 use super::cluster::Cluster;
@@ -163,7 +162,6 @@ impl Search<'_> {
 
     /// Ends at that revision, or at a compaction.
     fn watch(&mut self, last: i64) -> Result<()> {
-        let mut connection = self.cluster.connection()?;
         let range = self.scope.bounds();
         let watch = WatchCreateRequest {
             key: range.start,
@@ -171,8 +169,7 @@ impl Search<'_> {
             start_revision: self.next,
             ..WatchCreateRequest::default()
         };
-        let replay = Replay { watch, last, response_bytes_max: usize::MAX };
-        let result = wait(replay.run(&mut connection, |step| {
+        self.cluster.replay(watch, last, |step| {
             match step {
                 Step::Event(event) => {
                     if event.kv.as_ref().is_some_and(|pair| pair.mod_revision <= last) {
@@ -186,11 +183,7 @@ impl Search<'_> {
                 }
             }
             ControlFlow::Continue(())
-        }));
-        match result {
-            Err(ReplayError::Call(error)) => Err(self.cluster.explain(&error)),
-            other => Ok(other?),
-        }
+        })
     }
 
     fn pass(&mut self, revision: i64) {

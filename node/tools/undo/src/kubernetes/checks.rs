@@ -24,6 +24,8 @@ pub(crate) struct Candidate {
     /// Of its change in the plan's file.
     pub(crate) offset: u64,
     pub(crate) bytes: usize,
+    /// An owner was deleted, and an earlier undo has brought it back.
+    pub(crate) has_revived_owner: bool,
     pub(crate) fate: Fate,
     /// The particulars of the fate, or nothing.
     pub(crate) remark: String,
@@ -44,7 +46,8 @@ impl Candidate {
 pub(crate) struct Returning<'a> {
     pub(crate) all: Vec<&'a Candidate>,
     pub(crate) keys: BTreeSet<&'a [u8]>,
-    pub(crate) uids: BTreeSet<&'a str>,
+    uids: BTreeSet<&'a str>,
+    has_opaque: bool,
 }
 
 impl<'a> Returning<'a> {
@@ -53,16 +56,25 @@ impl<'a> Returning<'a> {
             candidates.iter().filter(|candidate| candidate.fate == Fate::Returns).collect();
         let keys = all.iter().map(|candidate| &candidate.key[..]).collect();
         let uids = all.iter().map(|candidate| &*candidate.object.uid).collect();
-        Self { all, keys, uids }
+        let has_opaque = all.iter().any(|candidate| candidate.object.is_opaque());
+        Self { all, keys, uids, has_opaque }
     }
 
     pub(crate) fn has_owner_of(&self, candidate: &Candidate) -> bool {
         candidate.object.owners.iter().any(|owner| self.uids.contains(&*owner.uid))
     }
 
-    /// Whether an object returns together with its owner.
+    /// Whether the deletion of an owner may have put it into the garbage collector's queue. An encrypted
+    /// object may be a dependent or an owner, if it is not alone.
+    pub(crate) fn may_be_queued(&self, candidate: &Candidate) -> bool {
+        let Candidate { object, has_revived_owner, .. } = candidate;
+        let is_unknown = object.is_opaque() || self.has_opaque && !object.owners.is_empty();
+        *has_revived_owner || self.has_owner_of(candidate) || is_unknown && self.all.len() > 1
+    }
+
+    /// Whether that is so for any object.
     pub(crate) fn has_dependents(&self) -> bool {
-        self.all.iter().any(|candidate| self.has_owner_of(candidate))
+        self.all.iter().any(|candidate| self.may_be_queued(candidate))
     }
 }
 
@@ -185,20 +197,24 @@ impl Checks<'_> {
     /// The collector retries an object that was in its queue when the type went, with pauses of up to
     /// 1,000 seconds. When the object is back, it deletes it, because it has cached that the owner is gone.
     fn check_retries(&self, candidates: &[Candidate]) -> Result<()> {
+        if self.ignores_running_deletion {
+            return Ok(());
+        }
         let returning = Returning::of(candidates);
-        let is_at_risk = |candidate: &&Candidate| {
+        let mut checked = BTreeSet::new();
+        for candidate in returning.all.iter().filter(|found| returning.may_be_queued(found)) {
             let place = self.registry.place(&candidate.key);
-            let definition = place.and_then(|place| self.registry.definition_of(&place));
-            definition.is_some_and(|key| returning.keys.contains(&key[..]))
-                && returning.has_owner_of(candidate)
-        };
-        if let Some(candidate) = returning.all.iter().copied().find(is_at_risk)
-            && !self.ignores_running_deletion
-        {
-            bail!(
-                "the garbage collector may still be trying to delete {}, whose definition and owner were deleted, so nothing was written; restart kube-controller-manager, then add --ignore-running-deletion",
-                self.describe(&candidate.key, &candidate.object.kind)
-            );
+            if let Some(key) = place.and_then(|place| self.registry.definition_of(&place))
+                && checked.insert(key.clone())
+                && let Some(then) = self.then.get(&key)?
+                // A chart or an earlier undo may have created it again.
+                && self.now.get(&key)?.is_none_or(|now| now.create_revision != then.create_revision)
+            {
+                bail!(
+                    "the garbage collector may still be trying to delete {}, because its definition was deleted; nothing was written; restart kube-controller-manager, then add --ignore-running-deletion",
+                    self.describe(&candidate.key, &candidate.object.kind)
+                );
+            }
         }
         Ok(())
     }
@@ -300,8 +316,11 @@ impl Checks<'_> {
             let Some(place) = self.registry.place(&candidate.key) else { continue };
             let mut are_all_gone = true;
             for owner in &candidate.object.owners {
-                are_all_gone &=
-                    !written.contains(&owner.uid) && owners.is_gone(self, &place, owner)?;
+                let is_written = written.contains(&owner.uid);
+                let state =
+                    if is_written { None } else { Some(owners.state(self, &place, owner)?) };
+                are_all_gone &= state == Some(OwnerState::Gone);
+                candidate.has_revived_owner |= state == Some(OwnerState::Revived);
             }
             if let Some(owner) = candidate.object.owners.first().filter(|_| are_all_gone) {
                 candidate.leave_out(Fate::OwnerGone, format!("{} {}", owner.kind, owner.name));
@@ -321,30 +340,44 @@ struct Owners {
     /// A key of each type.
     types: Option<Vec<Bytes>>,
     /// By UID.
-    is_gone: BTreeMap<String, bool>,
+    states: BTreeMap<String, OwnerState>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OwnerState {
+    /// It has stayed, or was not found in the last good state.
+    Kept,
+    Gone,
+    /// It was deleted, and is back with its UID.
+    Revived,
 }
 
 impl Owners {
-    fn is_gone(
+    fn state(
         &mut self,
         checks: &Checks<'_>,
         dependent: &Place<'_>,
         owner: &Owner,
-    ) -> Result<bool> {
-        if let Some(is_gone) = self.is_gone.get(&owner.uid) {
-            return Ok(*is_gone);
+    ) -> Result<OwnerState> {
+        if let Some(state) = self.states.get(&owner.uid) {
+            return Ok(*state);
         }
-        let mut is_gone = false;
+        let mut state = OwnerState::Kept;
         if let Some(key) = self.key_of(checks, dependent, owner)? {
-            let now = checks.now.get(&key)?.and_then(|pair| Object::parse(&pair.value));
+            let pair = checks.now.get(&key)?;
+            let now = pair.as_ref().and_then(|pair| Object::parse(&pair.value));
             let now = now.filter(|now| now.is_opaque() || now.uid == owner.uid);
             if now.as_ref().is_some_and(|now| now.is_terminating) {
                 return Err(still_running(&checks.describe(&key, &owner.kind)));
             }
-            is_gone = now.is_none();
+            if now.is_none() {
+                state = OwnerState::Gone;
+            } else if pair.is_some_and(|pair| pair.create_revision > checks.then.revision) {
+                state = OwnerState::Revived;
+            }
         }
-        self.is_gone.insert(owner.uid.clone(), is_gone);
-        Ok(is_gone)
+        self.states.insert(owner.uid.clone(), state);
+        Ok(state)
     }
 
     /// A reference has the kind, and a key the plural. So this tries the similar types, and the UID

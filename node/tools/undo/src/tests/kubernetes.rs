@@ -258,9 +258,80 @@ fn dependents_wait_until_the_garbage_collector_can_have_finished() {
         renew();
     }
     store.delete_prefix("/registry/secrets/");
-    for seconds in [25, 25, 15, 5, 0] {
+    for seconds in [20, 20, 10, 0] {
         assert_eq!(plan(&store, &line).backlog.as_secs(), seconds);
         renew();
+    }
+}
+
+/// A cluster with a clock, one dependent in `shop`, and groups of other objects. Returns the flags.
+fn next_to_others(store: &Store, groups: usize, each: usize) -> String {
+    plain(store, "leases/kube-system/apiserver-a", "Lease");
+    let keys = (0..groups * each).map(|at| format!("/registry/secrets/big/{}/{at}", at / each));
+    store.commit(&keys.map(|key| (key.into(), Some(("{}".into(), 0)))).collect::<Vec<_>>());
+    plain(store, "deployments/shop/web", "Deployment");
+    let before =
+        create(store, "configmaps/shop/a", "ConfigMap", &[("Deployment", "web")], Value::Null);
+    format!("--namespace=shop --revision={before}")
+}
+
+fn delete_shop(store: &Store) {
+    delete(store, "deployments/shop/web");
+    delete(store, "configmaps/shop/a");
+}
+
+#[test]
+fn the_dependents_of_another_namespace_may_be_ahead_in_the_queue() {
+    let store = Store::default();
+    let line = next_to_others(&store, 1, 1500);
+    store.delete_prefix("/registry/secrets/");
+    plain(&store, "leases/kube-system/apiserver-a", "Lease");
+    delete_shop(&store);
+    assert_eq!(plan(&store, &line).backlog.as_secs(), 45);
+    // An interrupted run has brought the owner back.
+    undo(&store, &format!("{line} --resource=deployments"));
+    assert_eq!(plan(&store, &line).backlog.as_secs(), 45);
+}
+
+#[test]
+fn the_wait_lasts_while_the_collector_deletes_others_and_a_few_deletions_cause_none() {
+    for (each, pauses) in [(100, 3), (20, 0)] {
+        let store = Store::default();
+        let line = next_to_others(&store, 5, each);
+        let group = |number: usize| format!("/registry/secrets/big/{number}/");
+        delete_shop(&store);
+        for number in 0..3 {
+            store.delete_prefix(&group(number));
+            plain(&store, "leases/kube-system/apiserver-a", "Lease");
+        }
+        store.deleted_in_pauses.replace(vec![group(3), group(4)]);
+        store.log.take();
+        undo(&store, &line);
+        let log = store.log.borrow();
+        assert_eq!(log.iter().position(|entry| entry == "web a"), Some(pauses), "{log:?}");
+    }
+}
+
+#[test]
+fn custom_dependents_are_refused_however_their_definition_returns_and_if_they_are_encrypted() {
+    for (is_applied_again, is_encrypted) in [(true, false), (false, true), (true, true)] {
+        let store = Store::default();
+        plain(&store, DEFINITION, "CustomResourceDefinition");
+        plain(&store, "example.com/widgets/top", "Widget");
+        create(&store, "example.com/widgets/low", "Widget", &[("Widget", "top")], Value::Null);
+        for name in ["top", "low"].into_iter().filter(|_| is_encrypted) {
+            store.put(&format!("/registry/example.com/widgets/{name}"), "k8s:enc:aescbc:v1:key:");
+        }
+        let before = store.revision();
+        let line =
+            format!("--resource=widgets.example.com --revision={before} --accept-old-encryption");
+        store.delete_prefix("/registry/example.com/");
+        assert_eq!(plan(&store, &line).writes(), 2);
+        delete(&store, DEFINITION);
+        if is_applied_again {
+            plain(&store, DEFINITION, "CustomResourceDefinition");
+        }
+        assert_has(&refusal(&store, &line), &["restart kube-controller-manager"]);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -13,7 +14,7 @@ use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
 use bytes::Bytes;
 
-use crate::{Answer, Compacted, History, KeyRange, Page, Writer};
+use crate::{Answer, Compacted, History, KeyRange, Live, Page, Writer};
 
 /// A key, and its new value and lease unless it is deleted.
 type Write = (Bytes, Option<(Bytes, i64)>);
@@ -29,6 +30,8 @@ pub(super) struct Store {
     /// Another client creates a key after each transaction, inside and outside of the prefix `b`.
     pub(super) writes_next_to_each: Cell<bool>,
     pub(super) transactions_left: Cell<Option<usize>>,
+    /// During each of the next pauses, these prefixes are deleted, the last one first.
+    pub(super) deleted_in_pauses: RefCell<Vec<String>>,
     /// The last parts of the keys of each transaction, and the pauses.
     pub(super) log: RefCell<Vec<String>>,
 }
@@ -142,6 +145,32 @@ impl History for Store {
     }
 }
 
+impl Live for Store {
+    fn revision(&self) -> Result<i64> {
+        Ok(Store::revision(self))
+    }
+
+    fn deletions(
+        &self,
+        range: &KeyRange,
+        revisions: RangeInclusive<i64>,
+        visit: &mut dyn FnMut(&[u8], i64),
+    ) -> Result<()> {
+        for event in self.events.borrow().iter().filter(|event| event.r#type() == EventType::Delete)
+        {
+            let KeyValue { key, mod_revision, .. } = event.kv.as_ref().unwrap();
+            let is_stored = *mod_revision > self.compacted.get();
+            if is_stored
+                && revisions.contains(mod_revision)
+                && (&range.start..&range.end).contains(&key)
+            {
+                visit(key, *mod_revision);
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Writer for Store {
     fn transact(&self, request: &TxnRequest) -> Result<Answer> {
         if request.success.len() > self.operations_max.get().unwrap_or(128) {
@@ -175,6 +204,9 @@ impl Writer for Store {
 
     fn pause(&self, time: Duration) -> Result<()> {
         self.log.borrow_mut().push(format!("{time:?}"));
+        if let Some(prefix) = self.deleted_in_pauses.borrow_mut().pop() {
+            self.delete_prefix(&prefix);
+        }
         Ok(())
     }
 

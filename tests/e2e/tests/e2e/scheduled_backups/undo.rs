@@ -181,7 +181,10 @@ fn a_full_store_and_a_missing_permission_are_explained() {
 
 #[test]
 fn an_undo_stops_before_the_quota() {
-    let spec = Spec::of(Kind::Etcd, 1).flag("--quota-backend-bytes=23000000");
+    // The size in a status is that of the last commit.
+    let spec = Spec::of(Kind::Etcd, 1)
+        .flag("--quota-backend-bytes=23000000")
+        .flag("--backend-batch-interval=2s");
     let Some(cluster) = Cluster::start(&spec) else {
         return report_skipped_test("undo", "etcd is missing; run `make tools`");
     };
