@@ -1,9 +1,10 @@
 //! A client that runs in a Pod, writes all the time, and can verify its acknowledged writes.
 //!
 //! ```text
-//! client write URL RUN    writes keys 1, 2, …, each until it is acknowledged; reports its progress every second
-//! client check URL RUN N  reads the first N keys, and fails if one differs from what was written
-//! client users URL        lists the users, which with auth only an administrator may
+//! client write URL RUN     writes keys 1, 2, …, each until it is acknowledged; reports its progress every second
+//! client check URL RUN N   reads the first N keys, and fails if one differs from what was written
+//! client delete URL RUN N  deletes the first N keys, and prints the revision before that
+//! client users URL         lists the users, which with auth only an administrator may
 //! ```
 //!
 //! Any etcd client could write; this one also measures the longest time without an acknowledged
@@ -16,7 +17,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use api::etcdserverpb::{
     AuthUserListRequest, AuthUserListResponse, AuthenticateRequest, AuthenticateResponse,
-    PutRequest, PutResponse, RangeRequest, RangeResponse,
+    DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
 };
 use client::{Connection, Security};
 use jiff::Timestamp;
@@ -83,8 +84,11 @@ pub(crate) fn command(words: &[&str]) -> Result<()> {
         ["check", url, run, count] => runtime.block_on(async {
             tokio::time::timeout(CHECK_TIMEOUT, check(url, run, count.parse()?)).await?
         }),
+        ["delete", url, run, count] => runtime.block_on(delete(url, run, count.parse()?)),
         ["users", url] => runtime.block_on(users(url)),
-        _ => bail!("expected: client write URL RUN, client users URL, or client check URL RUN N"),
+        _ => bail!(
+            "expected: client write URL RUN, client users URL, or client check|delete URL RUN N"
+        ),
     }
 }
 
@@ -152,6 +156,19 @@ async fn users(url: &str) -> Result<()> {
     let list: AuthUserListResponse =
         connection.unary("/etcdserverpb.Auth/UserList", &AuthUserListRequest {}).await?;
     println!("{:?}", list.users);
+    Ok(())
+}
+
+async fn delete(url: &str, run: &str, count: u64) -> Result<()> {
+    let request = DeleteRangeRequest {
+        key: key(run, 1).into(),
+        range_end: key(run, count + 1).into(),
+        prev_kv: false,
+    };
+    let response: DeleteRangeResponse =
+        connect(url).await?.unary("/etcdserverpb.KV/DeleteRange", &request).await?;
+    ensure!(response.deleted.try_into() == Ok(count), "{} keys were deleted", response.deleted);
+    println!("{}", response.header.context("the response has no header")?.revision - 1);
     Ok(())
 }
 

@@ -102,7 +102,7 @@ kube-cluster kubeadm [--keep | --running] [STAGE..]
         --running  uses the nodes of `up --store none`, which keep their state for further stages
 kube-cluster cleanup [flags of up]
         Starts `show`, interrupts it like Ctrl-C, and fails if anything remains on this machine.
-kube-cluster client write|check ..
+kube-cluster client write|check|delete|users ..
         The client that the scenarios run in a Pod.
 
 kube-cluster kill NODE          kills the node, as in a power failure

@@ -1,4 +1,4 @@
-//! Backup and restore in real containers.
+//! Backup, undo and restore in real containers.
 
 use anyhow::{Result, ensure};
 use jiff::Timestamp;
@@ -7,7 +7,8 @@ use serde_json::json;
 use super::{CLUSTER, NAMESPACE, TIMEOUT, TestCluster};
 use crate::process::until;
 
-/// Deletes the cluster, and restores it under its name from a snapshot and the archive on a volume.
+/// Deletes keys and puts them back. Then deletes the cluster, and restores it under its name from a
+/// snapshot and the archive on a volume.
 pub(super) fn delete_and_restore(test: &TestCluster) -> Result<String> {
     let kubectl = |words: &[&str]| test.kube.kubectl(&[&["-n", NAMESPACE], words].concat());
     let metadata = json!({"name": "backups", "namespace": NAMESPACE});
@@ -17,6 +18,7 @@ pub(super) fn delete_and_restore(test: &TestCluster) -> Result<String> {
         "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata,
         "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
     }))?;
+    let in_backup = test.written()?.acknowledged;
     let writer = test.pod("writer")?;
     let node = super::node_of(&writer)?;
     test.kube.apply(&json!({
@@ -39,6 +41,7 @@ pub(super) fn delete_and_restore(test: &TestCluster) -> Result<String> {
         })
     };
     until_archived()?;
+    undo(test, in_backup)?;
     test.check_cluster()?;
     let run = test.run_number()?;
     let count = test.written()?.acknowledged;
@@ -55,4 +58,23 @@ pub(super) fn delete_and_restore(test: &TestCluster) -> Result<String> {
     kubectl(&["delete", "qb", "--all"])?;
     kubectl(&["delete", "pvc/backups", "secret/backups", "--timeout=120s"])?;
     test.check_cluster()
+}
+
+/// The first keys of the writer return through the plugin: from the history, and from the backup.
+fn undo(test: &TestCluster, count: u64) -> Result<()> {
+    let run = test.run_number()?;
+    let delete = || test.client(&["delete", &test.url(), &run.to_string(), &count.to_string()]);
+    let prefix = format!("--prefix=whole/{run}/");
+
+    let revision = format!("--revision={}", delete()?.trim());
+    let list = test.steer("undo", &[&prefix])?;
+    ensure!(list.contains(&revision), "expected {revision} in the list: {list}");
+    test.steer("undo", &[&prefix, &revision, "--yes"])?;
+    test.check_writes(run, count)?;
+
+    delete()?;
+    let schedule = test.kube.get(&["qbs", "-n", NAMESPACE, "backups"])?;
+    let backup = schedule["status"]["lastSuccessfulBackup"].as_str().unwrap_or_default();
+    test.steer("undo", &[&prefix, "--backup", backup, "--yes"])?;
+    test.check_writes(run, count)
 }
