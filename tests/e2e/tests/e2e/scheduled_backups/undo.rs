@@ -2,9 +2,11 @@
 
 use std::fs;
 
-use testkit::{Cluster, Kind, Member, Spec, initial_cluster, report_skipped_test, tool};
+use testkit::{
+    Cluster, Kind, Member, Spec, eventually, initial_cluster, report_skipped_test, tool,
+};
 
-use super::{Site, files, start};
+use super::{DEADLINE, Site, files, start};
 
 const ORDERS: &str = "--prefix=/orders/";
 
@@ -207,6 +209,10 @@ fn an_undo_stops_before_the_quota() {
             .success()
     );
     let etcdctl = cluster.etcdctl();
+    eventually("the commit of the values", DEADLINE, || {
+        let used = etcdctl.json(&["endpoint", "status"])[0]["Status"]["dbSizeInUse"].as_u64();
+        (used > Some(12_000_000)).then_some(()).ok_or(format!("{used:?}"))
+    });
     etcdctl.ok(&["del", "--from-key", ""]);
     let undo = ["undo", "--prefix=", "--revision=3001", "--yes"];
     without_store(&cluster).fails(&undo, 1, "too full for the rest");
