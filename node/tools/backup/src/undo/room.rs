@@ -99,8 +99,13 @@ impl Room {
         let start = Instant::now();
         while keys > 0 && self.usage.get().bytes_max() + needed > self.limit {
             ensure!(
-                needed <= self.free() && start.elapsed() < COMMIT_WAIT_MAX,
+                needed <= self.free(),
                 "the store is too full for the rest: {}; {ADVICE}",
+                self.describe()
+            );
+            ensure!(
+                start.elapsed() < COMMIT_WAIT_MAX,
+                "the store may be too full for the rest: {}, and that size has not changed for {COMMIT_WAIT_MAX:?}, so it may lack the last writes; check the member's disk and --backend-batch-interval, and wait for its next commit",
                 self.describe()
             );
             std::thread::sleep(COMMIT_POLL);
